@@ -54,6 +54,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use self::roll_call::{RollCallChannel, Roster};
+use self::slots::Slots;
 use crate::util::clock::Clock;
 use crate::util::pool::Pooled;
 
@@ -100,6 +101,7 @@ pub(crate) mod roll_call;
 pub(crate) mod servers;
 #[allow(dead_code, reason = "for the stores that have accounts")]
 pub(crate) mod sign_in;
+pub(crate) mod slots;
 #[cfg(feature = "rustls")]
 pub(crate) mod tls;
 pub(crate) mod url;
@@ -198,6 +200,12 @@ pub(crate) trait Channel: fmt::Debug + Send + Sync {
     /// Closes the channel, or the part of it that serves `key`. Called if it is silent while a
     /// reply is outstanding, and another channel answers or there is no time to check that.
     fn retire(&self, _key: &str) {}
+
+    /// The slots of which a caller takes one before it asks for a lock. Override this if callers can
+    /// ask much faster than the store commits.
+    fn slots(&self) -> Option<&Slots> {
+        None
+    }
 
     /// Whether the store can deliver [`Events`] on this channel. If not, contenders poll.
     fn delivers_events(&self) -> bool;

@@ -8,10 +8,11 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use tokio::time::sleep;
 
-use super::Grant;
 use super::obstacles::Obstacles;
 use super::pending_grant::PendingGrant;
 use super::refusal::{Refusal, within};
+use super::{Grant, slot};
+use crate::backend::slots::{Slot, Slots};
 use crate::backend::{Acquired, Channel, Issued, Lock, StoreError, StoreErrorKind};
 use crate::options::Settings;
 use crate::protocol::hold::Granted;
@@ -177,6 +178,11 @@ impl<'a> DirectTry<'a> {
             Some(channel) => channel,
             None => Box::pin(self.connect()).await?,
         };
+        let slot = match channel.slots().map(|slots| slots.try_take().ok_or(slots)) {
+            Some(Ok(slot)) => Some(slot),
+            Some(Err(slots)) => Some(Box::pin(self.wait_for_slot(&channel, slots)).await?),
+            None => None,
+        };
         let left = self.left();
         let (lock, lease) = (&self.lock, self.settings.first_lease());
         let pending = |sent_at, token| {
@@ -198,6 +204,9 @@ impl<'a> DirectTry<'a> {
                 Err(error) => Err(error.into()),
             }
         };
+        if let Some(slot) = slot {
+            slot::free(&*channel, slot);
+        }
         if let Err(Refusal::Store(error)) = &outcome
             && !error.is_split
         {
@@ -245,6 +254,21 @@ impl<'a> DirectTry<'a> {
         let opened = within(self.left(), &mut opening).await;
         self.sent_at = self.client.now();
         opened.inspect_err(|_| task::spawn(opening.map(drop)))?
+    }
+
+    async fn wait_for_slot(
+        &mut self,
+        channel: &Arc<dyn Channel>,
+        slots: &Slots,
+    ) -> Result<Slot, Refusal> {
+        let (key, left) = (&self.lock.key, self.left());
+        let taken = slot::wait(self.client, channel, slots, key, self.settings, left).await;
+        self.sent_at = self.client.now();
+        if matches!(taken, Err(Refusal::Store(_))) {
+            self.failed_on = Some(Arc::clone(channel));
+        }
+        // A busy runtime may get here only when `wait` is over.
+        if self.left() == Some(Duration::ZERO) { Err(Refusal::TimedOut) } else { taken }
     }
 
     /// The owner that holds the lock, given the `value` of its key. That is no owner string if the

@@ -24,6 +24,7 @@ pub(crate) mod extension;
 pub(crate) mod obstacles;
 mod pending_grant;
 pub(crate) mod refusal;
+mod slot;
 
 /// A hold. Its drop releases the lock.
 #[derive(Debug)]

@@ -6,6 +6,7 @@ mod busy;
 mod distant;
 mod latency;
 mod lost_wake_ups;
+mod many_acquires;
 mod order;
 pub(crate) mod outage;
 mod overload;

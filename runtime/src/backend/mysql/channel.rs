@@ -1,6 +1,7 @@
 //! `Channel` and `AdminChannel` on one connection to MariaDB or MySQL.
 
 use std::collections::HashMap;
+use std::ops::RangeInclusive;
 use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +14,7 @@ use super::row::TextRow;
 use super::step::{PAGE, Step, Tables, random};
 use crate::backend::error::MIGRATE;
 use crate::backend::reporter::Reporter;
+use crate::backend::slots::Slots;
 use crate::backend::{
     Acquired, AdminChannel, BoxFuture, Channel, Contended, Holder, Issued, ListPage, Lock,
     Occupancy, Released, Renewal, Renewed, Replaced, StoreError, StoreErrorKind, StoreResult,
@@ -24,6 +26,7 @@ pub(super) struct MysqlChannel {
     /// Whether the channel came from `open_listening`, which `contend` requires.
     is_listening: bool,
     reporter: Reporter,
+    slots: Slots,
 }
 
 impl MysqlChannel {
@@ -34,7 +37,7 @@ impl MysqlChannel {
         reporter: Reporter,
     ) -> StoreResult<Self> {
         let connection = Connection::open(config, reporter.clone()).await?;
-        Ok(Self { connection, is_listening, reporter })
+        Ok(Self { connection, is_listening, reporter, slots: Slots::new(SLOTS) })
     }
 
     fn tables(&self) -> &Tables {
@@ -129,6 +132,10 @@ impl Channel for MysqlChannel {
 
     fn retire(&self, _key: &str) {
         self.connection.close();
+    }
+
+    fn slots(&self) -> Option<&Slots> {
+        Some(&self.slots)
     }
 
     fn delivers_events(&self) -> bool {
@@ -285,6 +292,9 @@ fn holder(row: &TextRow, column: usize) -> Option<Holder> {
 fn malformed() -> StoreError {
     StoreError::transient("the database sent an unexpected reply")
 }
+
+/// A message has room for about 64 acquires. Each is a commit, so on a slow disk a few are enough.
+const SLOTS: RangeInclusive<u32> = 8..=64;
 
 /// For how long a locked row may hold up a batch of renewals, before they are sent one by one.
 const BATCH_HELD_UP: Duration = Duration::from_millis(10);

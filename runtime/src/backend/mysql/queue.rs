@@ -30,7 +30,7 @@ pub(super) struct QueuedStep {
 #[derive(Default)]
 pub(super) struct Plan {
     pub(super) batch: VecDeque<QueuedStep>,
-    /// Steps that locked rows have held up for too long.
+    /// Steps that locked rows have held up for too long, and acquires whose callers have left.
     pub(super) given_up: Vec<QueuedStep>,
     /// When to look again, if `batch` is empty and steps are left.
     pub(super) pause_until: Option<Instant>,
@@ -75,6 +75,10 @@ impl Queue {
             let is_behind = queued.step.keys.iter().any(|key| blocked.contains(key));
             if queued.held_up_since.is_some() && queued.responder.has_responded() {
                 // It has timed out.
+                continue;
+            }
+            if queued.step.is_acquire && queued.responder.has_caller_left() {
+                plan.given_up.push(queued);
                 continue;
             }
             let look_at = match queued.due {
@@ -146,6 +150,16 @@ mod tests {
         let plan = queue.plan(start + SHORTEST_PAUSE);
         assert_eq!((names(&plan.batch), names(&plan.given_up)), (vec!["b2", "a1"], vec!["a2"]));
         assert_eq!(names(&queue.plan(start + SHORTEST_PAUSE).batch), ["a3"]);
+    }
+
+    #[test]
+    fn only_an_acquire_is_dropped_when_its_caller_has_left() {
+        let (mut queue, mut acquire) = (Queue::default(), queued("a1", PATIENCE));
+        Arc::make_mut(&mut acquire.step).is_acquire = true;
+        queue.push(acquire);
+        queue.push(queued("a2", PATIENCE));
+
+        assert_eq!(names(&queue.plan(Instant::now()).batch), ["a2"]);
     }
 
     #[test]

@@ -36,6 +36,10 @@ impl Responder {
         }
     }
 
+    pub(super) fn has_caller_left(&self) -> bool {
+        self.sender.lock().as_ref().is_some_and(Sender::is_closed)
+    }
+
     pub(super) fn has_responded(&self) -> bool {
         self.sender.lock().is_none()
     }

@@ -25,6 +25,8 @@ pub(super) struct Step {
     pub(super) results: usize,
     /// The keys on which it keeps its order with other steps.
     pub(super) keys: Vec<Arc<str>>,
+    /// Whether it takes a lock, and so is not sent once its caller has left.
+    pub(super) is_acquire: bool,
     /// Whether it may leave a transaction open if it fails.
     pub(super) has_transaction: bool,
     /// For how long locked rows may hold it up, if not for the response timeout.
@@ -106,7 +108,7 @@ impl Tables {
         let take = self.take(lock, lease, request);
         let found =
             format!("SELECT owner, request = {request}, {left} FROM {locks} WHERE name = {key}");
-        self.contending(lock, &format!("{take}; {found}"))
+        Step { is_acquire: true, ..self.contending(lock, &format!("{take}; {found}")) }
     }
 
     /// The statements that take a free lock, and mark its row with the id `request`. A released lock
@@ -144,7 +146,11 @@ impl Tables {
         );
         let probe =
             format!("SET @distlock = (SELECT 1 FROM {tokens} WHERE id = 1 {WITHOUT_WAITING})");
-        Step { counter_probe: Some(probe), ..self.contending(lock, &sql) }
+        Step {
+            counter_probe: Some(probe),
+            is_acquire: !take.is_empty(),
+            ..self.contending(lock, &sql)
+        }
     }
 
     /// Renews leases. The reply has the key, owner and time left of each lock that is held.

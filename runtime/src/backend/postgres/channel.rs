@@ -6,9 +6,10 @@ use std::time::Duration;
 use super::acquires::{Acquire, drawn};
 use super::call::{Call, duration, millis, number, owner, text};
 use super::connection::Connection;
-use super::groups::{self, GroupBatches, contended};
+use super::groups::{self, COMMITS_IN_FLIGHT, GroupBatches, contended};
 use super::renewals::{self, lease_millis, renewed};
-use crate::backend::batch::Batcher;
+use crate::backend::batch::{Batcher, LARGEST_BATCH};
+use crate::backend::slots::Slots;
 use crate::backend::{
     Acquired, AdminChannel, BoxFuture, Channel, Contended, Holder, Issued, Lock, Released, Renewal,
     Renewed, StoreError, StoreResult,
@@ -21,6 +22,7 @@ pub(super) struct PostgresChannel {
     is_for_contenders: bool,
     acquires: Arc<Batcher<Acquire>>,
     groups: Arc<GroupBatches>,
+    slots: Slots,
 }
 
 impl PostgresChannel {
@@ -30,6 +32,7 @@ impl PostgresChannel {
             is_for_contenders,
             acquires: Arc::default(),
             groups: Arc::default(),
+            slots: Slots::new(LARGEST_BATCH as u32..=(COMMITS_IN_FLIGHT * LARGEST_BATCH) as u32),
         }
     }
 
@@ -49,6 +52,10 @@ impl Channel for PostgresChannel {
 
     fn retire(&self, _key: &str) {
         self.connection.close();
+    }
+
+    fn slots(&self) -> Option<&Slots> {
+        Some(&self.slots)
     }
 
     fn delivers_events(&self) -> bool {

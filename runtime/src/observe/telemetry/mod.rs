@@ -159,6 +159,16 @@ pub(crate) fn store_lost(error: &LockError) {
     );
 }
 
+/// So many `calls` have ended while they waited for the store to answer earlier ones.
+pub(crate) fn store_too_slow(calls: u64) {
+    event!(
+        WARN,
+        "the lock store is too slow for this many calls, so some gave up before their request was \
+         sent: make fewer calls, or speed up its commits. This is logged once a minute at most",
+        "distlock.calls" = calls
+    );
+}
+
 /// The store serves calls again.
 pub(crate) fn store_back(failures: usize, after: Duration) {
     event!(

@@ -1,0 +1,49 @@
+//! A direct try's wait for one of its channel's [slots](crate::backend::slots).
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::refusal::{Refusal, within};
+use crate::backend::slots::{Slot, Slots, Turn};
+use crate::backend::{Channel, StoreError};
+use crate::observe::telemetry;
+use crate::options::Settings;
+use crate::state::ClientState;
+
+/// Waits for a slot for the time that is `left`. After a refusal there is nothing to release.
+pub(super) async fn wait(
+    client: &ClientState,
+    channel: &Arc<dyn Channel>,
+    slots: &Slots,
+    key: &Arc<str>,
+    settings: &Settings,
+    left: Option<Duration>,
+) -> Result<Slot, Refusal> {
+    let turn = match left {
+        Some(left) => Turn::Within(left),
+        None if settings.wait().is_zero() => Turn::Unlimited,
+        // A call that may wait makes single tries only for its further keys.
+        None => Turn::First,
+    };
+    let (probed, key) = (Arc::clone(channel), Arc::clone(key));
+    let taking = pin!(client.unless_shut_down(slots.take(turn, move || probed.inspect(&key))));
+    if let Some(slot) = within(left, taking).await?.ok_or(Refusal::ShutDown)? {
+        if channel.is_open() {
+            return Ok(slot);
+        }
+        slots.free(slot);
+    }
+    let text = "the connection to the store was lost while the request waited for its turn";
+    Err(StoreError::unavailable(text).unsent().inconclusive().into())
+}
+
+/// Frees the `slot` of a request that has ended.
+pub(super) fn free(channel: &dyn Channel, slot: Slot) {
+    let Some(slots) = channel.slots() else { return };
+    slots.free(slot);
+    // A lost connection has a warning of its own.
+    if let Some(calls) = slots.take_unserved().filter(|_| channel.is_open()) {
+        telemetry::store_too_slow(calls);
+    }
+}
