@@ -38,7 +38,7 @@ pub(crate) fn in_background(client: &Arc<ClientState>, mut release: Release) {
     if !task::can_enter_runtime() {
         // Not left to the driver if it can be helped: this may be the end of the main thread.
         if task::on_new_thread(|| in_background(client, release.clone())).is_err() {
-            client.update(|table| table.releases.add(release));
+            leave_to_driver(client, release);
         }
         return;
     }

@@ -20,6 +20,12 @@ pub(crate) fn can_enter_runtime() -> bool {
 
 /// Runs `work` on a new thread and waits for it, for a thread that cannot enter a runtime.
 pub(crate) fn on_new_thread<T: Send>(work: impl FnOnce() -> T + Send) -> io::Result<T> {
+    // Windows holds its loader lock during such a destructor, and a new thread waits for that lock.
+    if cfg!(windows) {
+        let text =
+            "Windows starts none in the destructor of a thread-local, so make the call earlier";
+        return Err(io::Error::other(text));
+    }
     thread::scope(|scope| {
         let thread = thread::Builder::new().spawn_scoped(scope, work)?;
         Ok(thread.join().unwrap_or_else(|payload| panic::resume_unwind(payload)))
