@@ -11,6 +11,7 @@ mod fallbacks;
 mod gauges;
 mod log;
 mod metrics;
+mod nesting;
 mod no_driver;
 mod overload;
 mod stalled;

@@ -14,6 +14,7 @@ use super::frame::{Frame, Frames};
 use super::{AfterDrop, Inside, LastPoll, Scope, body_start};
 use crate::error::LockError;
 use crate::lease::HoldEnd;
+use crate::observe::telemetry;
 use crate::scope;
 use crate::util::polling::polled_after_end;
 
@@ -59,6 +60,15 @@ impl Locks {
         self.frames().filter(move |frame| matches!(self, Self::Lent(_)) || frame.cancels())
     }
 
+    fn begin(&self) -> Result<(), LockError> {
+        let checked = begin(self.frames());
+        match self {
+            Self::Own(_) => checked,
+            // Often nobody awaits a task, and so nobody sees its error.
+            Self::Lent(_) | Self::Moved(_) => checked.inspect_err(telemetry::task_refused),
+        }
+    }
+
     fn enter(&self) -> Inside {
         match self {
             Self::Own(frames) => scope::enter(frames.as_ref()),
@@ -72,7 +82,7 @@ impl BodyScope {
     fn check(&mut self) -> Result<(), LockError> {
         let is_first = mem::replace(&mut self.progress, Progress::Polled) == Progress::NotBegun;
         if is_first && self.locks.frames().next().is_some() {
-            return begin(self.locks.frames());
+            return self.locks.begin();
         }
         self.locks.stopping().try_for_each(Frame::check)
     }

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::future::Future;
+use std::mem;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -13,8 +14,9 @@ use super::body::{Checked, Locks};
 use super::frame::{Frame, NestedPermit};
 use crate::error::LockError;
 use crate::hold::Hold;
+use crate::observe::telemetry;
 
-/// The locks around the code that created this.
+/// The locks around the code that created this. It does not keep them from being released.
 ///
 /// A spawned task does not inherit them: it runs concurrently with its parent, so two tasks would be
 /// inside one lock. Use [`instrument`](Self::instrument) if you want that.
@@ -48,11 +50,15 @@ impl LockScope {
     }
 
     /// Runs `future` inside this scope's locks: nested calls on their keys re-enter, and it is
-    /// dropped if one is lost. From its first poll on, the locks last until it ends or is dropped.
-    /// It runs **concurrently** with the parent body.
+    /// dropped if one is lost. It runs **concurrently** with the parent body.
+    ///
+    /// Like a guard, the result keeps the locks from this call on, until it ends or is dropped. If a
+    /// lock has ended before its first poll, it returns an error without running, and that is logged.
     pub fn instrument<F: Future>(self, future: F) -> Instrumented<F> {
+        let holds: Result<_, _> = self.scope.frames().map(Frame::hold).collect();
+        let holds = holds.inspect_err(telemetry::task_refused);
         let body = Checked::new(future, Locks::Lent(self.scope));
-        Instrumented { body, holds: None, permits: Vec::new() }
+        Instrumented { body, holds, permits: Vec::new() }
     }
 }
 
@@ -63,8 +69,8 @@ pin_project! {
         // Before the holds, so that a drop ends the body first.
         #[pin]
         body: Checked<F>,
-        // Keeps the holds alive as long as the body. `None` before the first poll.
-        holds: Option<Vec<Arc<Hold>>>,
+        // Keeps the holds alive as long as the body. An error if one was released before.
+        holds: Result<Vec<Arc<Hold>>, LockError>,
         // Keeps the siblings of nested calls waiting.
         permits: Vec<Arc<NestedPermit>>,
     }
@@ -81,7 +87,7 @@ impl<F> Instrumented<F> {
         let holds = locks.frames().map(Frame::hold).collect::<Result<_, _>>().ok()?;
         let permits = locks.frames().filter_map(Frame::permit).collect();
         locks.frames().for_each(Frame::excuse_drop);
-        Some(Self { body, holds: Some(holds), permits })
+        Some(Self { body, holds: Ok(holds), permits })
     }
 }
 
@@ -90,18 +96,14 @@ impl<F: Future> Future for Instrumented<F> {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let mut this = self.project();
-        if this.holds.is_none() {
-            let holds = this.body.locks().frames().map(Frame::hold).collect();
-            match holds {
-                Ok(holds) => *this.holds = Some(holds),
-                Err(error) => {
-                    this.body.clear();
-                    return Poll::Ready(Err(error));
-                }
-            }
+        if this.holds.is_err()
+            && let Err(error) = mem::replace(this.holds, Ok(Vec::new()))
+        {
+            this.body.clear();
+            return Poll::Ready(Err(error));
         }
         let outcome = ready!(this.body.as_mut().poll(cx));
-        *this.holds = Some(Vec::new());
+        *this.holds = Ok(Vec::new());
         Poll::Ready(outcome)
     }
 }

@@ -46,6 +46,7 @@ on_every_store! {
     spawned_task_does_not_inherit,
     instrumented_task_enters_and_keeps_the_lock,
     instrumented_task_is_dropped_when_the_lock_is_lost,
+    instrumented_task_keeps_the_lock_before_its_first_poll,
     instrumented_task_that_starts_too_late_does_not_run,
     guard_held_by_hand_is_in_scope_only_where_it_says_so,
     not_reentrant_call_is_refused_at_once,
@@ -346,6 +347,17 @@ async fn instrumented_task_is_dropped_when_the_lock_is_lost(store: Store) {
     let error = child.unwrap().await.unwrap().unwrap_err();
     assert_eq!(error.kind(), LockErrorKind::Lost { completed: false }, "{error}");
     assert_eq!(inside.now(), 0, "the body is dropped by then");
+}
+
+async fn instrumented_task_keeps_the_lock_before_its_first_poll(store: Store) {
+    let (key, client) = (unique_key("instrument-early"), store.client());
+    let task = || LockScope::current().instrument(client.on(&key).run(async |_| 7));
+    let (polled, dropped) = client.on(&key).run(async |_| (task(), task())).await.unwrap();
+
+    assert_eq!(polled.await.unwrap().unwrap(), 7);
+    assert!(store.owner_of(&key).await.is_some());
+    drop(dropped);
+    freed(&store, &key).await;
 }
 
 async fn instrumented_task_that_starts_too_late_does_not_run(store: Store) {

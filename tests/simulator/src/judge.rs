@@ -22,6 +22,8 @@ use crate::world::{Simulation, note};
 /// rule about several processes, any of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rule {
+    /// A helper task keeps its locks from its creation on.
+    Accepted,
     /// No holder believes in more time than the store has for it, unless its lock was taken on purpose.
     Belief,
     /// No body begins or goes on unless the store has its locks. Its locals are dropped in its scope,

@@ -2,13 +2,14 @@
 
 use std::rc::Rc;
 
-use distlock::{HeldLock, LockClient, LockScope};
+use distlock::{HeldLock, LockClient, LockError, LockScope};
 use futures_util::FutureExt;
 use futures_util::future::{LocalBoxFuture, join};
 use send_wrapper::SendWrapper;
 
 use crate::bodies::Chain;
 use crate::calls::{Call, Guarded};
+use crate::judge::Rule;
 use crate::plan::Feature;
 use crate::steps::maybe_drop;
 use crate::world::{note, sim};
@@ -36,12 +37,12 @@ pub(crate) fn nest<'a>(
             note!("spawns a helper of {}", held.owner());
             let (call, client, held, mut chain) = owned();
             chain.is_helper = true;
+            let locks = chain.locks();
             let helper = LockScope::current().instrument(async move {
-                let _locks = chain.locks();
+                let _locks = locks;
                 call.work(&client, &held, &chain).await;
             });
-            // It fails if the body ends before its first poll.
-            sim.spawn_user(process, helper.map(drop));
+            sim.spawn_user(process, helper.map(expect_lock_was_kept));
             async {}.boxed_local()
         }
         // In a helper, the turns that `finish` keeps would depend on when it is dropped. And a
@@ -71,6 +72,11 @@ pub(crate) fn pass_on(guarded: Guarded, client: &LockClient, chain: &Chain) {
         sim.network.pause(sim.plan.pace).await;
         use_spare_guard(process, &client, &chain).await;
     });
+}
+
+fn expect_lock_was_kept(outcome: Result<(), LockError>) {
+    let is_released = outcome.is_err_and(|error| error.to_string().contains("released"));
+    sim().require(!is_released, Rule::Accepted, || "a helper's lock was released".to_owned());
 }
 
 async fn call_inside(process: usize, client: &LockClient, chain: &Chain) {

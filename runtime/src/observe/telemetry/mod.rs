@@ -112,6 +112,19 @@ pub(crate) fn body_dropped(name: &Name, lock: &Lock, count: u64) {
     }
 }
 
+/// A future of `LockScope::instrument` does not begin.
+pub(crate) fn task_refused(error: &LockError) {
+    if within_limit!(WARN, "more tasks did not run, since their locks had ended", "distlock.tasks")
+    {
+        event!(
+            WARN,
+            "a task did not run, since a lock of its scope had ended: call LockScope::instrument \
+             while the lock is held",
+            "distlock.error" = error
+        );
+    }
+}
+
 /// A hold lasts for many times longer than `usual` for its name.
 pub(crate) fn overlong(lock: &Lock, held: Duration, usual: Duration) {
     if within_limit!(WARN, "more locks are held for far longer than usual", "distlock.locks") {
