@@ -122,6 +122,12 @@ impl Entries {
         body::begin(self.frames().iter())
     }
 
+    /// See [`body::check_on_lost`].
+    #[inline]
+    pub(super) fn check_on_lost(&self) {
+        body::check_on_lost(self.frames.as_ref());
+    }
+
     /// Reports that the body under these locks was dropped half-way.
     pub(crate) fn report_drop(&self) {
         body::report_drop(self.frames());

@@ -206,6 +206,7 @@ impl<F: Future> Future for RunningNotSend<F> {
 
 impl Stage {
     fn locked(entries: Entries, progress: Progress) -> Self {
+        entries.check_on_lost();
         Self::Locked(Locked { entries, progress, watch: Watch::default() })
     }
 

@@ -59,6 +59,8 @@ pub(crate) struct Counts {
     pub(crate) lost: u64,
     /// Bodies that their callers dropped half-way.
     pub(crate) dropped_bodies: u64,
+    /// Whether a body with `OnLost::Signal` has begun inside a lock that would drop it.
+    pub(crate) was_overruled: bool,
     /// Renewals that the store confirmed.
     pub(crate) renewed: u64,
     /// Renewals without an answer.
@@ -277,6 +279,7 @@ impl Counts {
             failed: 0,
             lost: 0,
             dropped_bodies: 0,
+            was_overruled: false,
             renewed: 0,
             failed_renewals: 0,
             waited: 0,

@@ -35,7 +35,8 @@ pub enum OnLost {
     /// The body is dropped and the call returns `Lost`.
     #[default]
     Cancel,
-    /// The body keeps running; [`HeldLock::lost`](crate::HeldLock::lost) signals the loss.
+    /// The body keeps running; [`HeldLock::lost`](crate::HeldLock::lost) signals the loss. The loss
+    /// of an outer lock still drops it, unless that lock has this option too.
     Signal,
 }
 

@@ -63,7 +63,7 @@ impl Locks {
     fn begin(&self) -> Result<(), LockError> {
         let checked = begin(self.frames());
         match self {
-            Self::Own(_) => checked,
+            Self::Own(frames) => checked.map(|()| check_on_lost(frames.as_ref())),
             // Often nobody awaits a task, and so nobody sees its error.
             Self::Lent(_) | Self::Moved(_) => checked.inspect_err(telemetry::task_refused),
         }
@@ -109,6 +109,17 @@ pub(crate) fn begin<'a>(mut frames: impl Iterator<Item = &'a Frame>) -> Result<(
     frames.try_for_each(Frame::check)?;
     body_start::note();
     Ok(())
+}
+
+/// Warns if an async body that begins under `frames` is meant to outlast a loss, but a lock around it
+/// would drop it.
+#[inline]
+pub(crate) fn check_on_lost(frames: Option<&Frames>) {
+    if let Some(frame) = frames.and_then(|frames| frames.first()).filter(|frame| !frame.cancels())
+        && let Some(outer) = scope::find_call(Frame::cancels)
+    {
+        frame.report_overruled(&outer[0]);
+    }
 }
 
 /// Reports that the body of `frames` was dropped half-way. Call it in the scope of that body.

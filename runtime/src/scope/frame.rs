@@ -1,6 +1,7 @@
 //! One lock of a call, as its body and the calls nested in it see it.
 
 use std::cmp;
+use std::mem;
 use std::ops::Deref;
 use std::ptr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -159,6 +160,17 @@ impl Frame {
         });
         if let Some((name, count)) = counted {
             telemetry::body_dropped(&name, self.lease().lock(), count);
+        }
+    }
+
+    /// Logs, once for each name, that the `on_lost` of `outer` overrules that of this frame.
+    pub(crate) fn report_overruled(&self, outer: &Self) {
+        let Some(client) = self.client() else { return };
+        let name = client.table().counts_of(self.id()).and_then(|counts| {
+            (!mem::replace(&mut counts.was_overruled, true)).then(|| counts.name.clone())
+        });
+        if let Some(name) = name {
+            telemetry::signal_overruled(&name, outer.key());
         }
     }
 

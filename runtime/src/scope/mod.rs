@@ -89,6 +89,11 @@ pub(crate) fn find(client: &Arc<ClientState>, key: &str) -> Option<FrameRef> {
     with_current(|current| current.0.iter().rev().find_map(|it| FrameRef::find(it, client, key)))
 }
 
+/// The nearest call around the running code whose settings, which all its frames share, match.
+fn find_call(matches: fn(&Frame) -> bool) -> Option<Frames> {
+    with_current(|current| current.0.iter().rev().find(|frames| matches(&frames[0])).cloned())
+}
+
 impl Drop for Inside {
     fn drop(&mut self) {
         match self {

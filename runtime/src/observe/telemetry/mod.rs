@@ -112,6 +112,18 @@ pub(crate) fn body_dropped(name: &Name, lock: &Lock, count: u64) {
     }
 }
 
+/// A body of `name` with `OnLost::Signal` runs inside the lock of `outer`, which cancels.
+pub(crate) fn signal_overruled(name: &Name, outer: &str) {
+    event!(
+        WARN,
+        "a body with on_lost = signal is still dropped half-way if an outer lock is lost: set the \
+         option on that lock too or, in a job or a leader, spawn the call. This is logged once for \
+         each lock name",
+        "distlock.lock" = name,
+        "distlock.outer_key" = outer
+    );
+}
+
 /// A future of `LockScope::instrument` does not begin.
 pub(crate) fn task_refused(error: &LockError) {
     if within_limit!(WARN, "more tasks did not run, since their locks had ended", "distlock.tasks")
