@@ -96,7 +96,7 @@ pub mod settings {
 /// See the manual on [nested calls](guide::nesting) and on [guards](guide::by_hand).
 pub mod tasks {
     pub use crate::call::guard::GuardScope;
-    pub use crate::client::DetachedLock;
+    pub use crate::client::{Closing, DetachedLock};
     pub use crate::scope::finish::{Finish, finish};
     pub use crate::scope::spawned::{Instrumented, LockScope};
 }

@@ -64,6 +64,11 @@ pub(super) type Waiting = BoxFuture<Result<Entries, FailedCall>>;
 impl Request {
     /// Begins the request, once, in the scope of the running code.
     pub(super) fn begin(&mut self, may_run_unlocked: bool) -> Begun {
+        if let Self::All { client, settings, .. } | Self::One { client, settings, .. } = self
+            && !settings.is_election
+        {
+            scope::accepted::note(client);
+        }
         match self {
             Self::All { client, keys, settings } => {
                 gather(client, keys, settings, may_run_unlocked)

@@ -8,7 +8,7 @@ impl LockClient {
     /// Stops this client's [jobs](Self::job) and [leaders](Self::leader) from starting new work, so
     /// that other instances take over. Call it as soon as the process is told to stop. It cannot be
     /// undone. [Work that has begun goes on](crate::guide::shutdown#what-drain-does), and all other
-    /// calls get their locks as before.
+    /// calls get their locks as before. [`serve`](Self::serve) calls it for you.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {

@@ -34,6 +34,7 @@ pub(crate) mod pace;
 mod quorum;
 mod request;
 mod run;
+mod serve;
 mod settings;
 #[cfg(feature = "serde")]
 mod settings_reader;
@@ -52,6 +53,7 @@ pub use inspect::LockPages;
 pub use occupancy::{LocalLocks, LocalWait, LockHolder, LockOwner, LockStatus};
 pub use quorum::QuorumNode;
 pub use request::LockRequest;
+pub use serve::Closing;
 pub use settings::ClientSettings;
 pub use stats::{ClientStats, LockStats};
 

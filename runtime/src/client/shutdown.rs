@@ -16,7 +16,8 @@ impl LockClient {
     /// holders have `deadline` to finish, as [`stopping`](crate::HeldLock::stopping) tells them.
     /// Bodies that still run then are dropped. It returns when the store has confirmed all releases,
     /// or at most one second after the deadline. [The manual](crate::guide::shutdown#what-shutdown-does)
-    /// has the steps, and what becomes of guards, leaders and jobs.
+    /// has the steps, and what becomes of guards, leaders and jobs. A service calls
+    /// [`serve`](Self::serve) instead.
     ///
     /// Until the deadline, it also waits for queued log events to reach your subscriber.
     /// Calling it again is harmless. If an abandoned acquire may still reach the store, the client
@@ -30,6 +31,11 @@ impl LockClient {
     ///
     /// `ShutDown`: some locks could not be released; they expire with their leases.
     pub async fn shutdown(&self, deadline: Duration) -> Result<(), LockError> {
+        self.shut_down(deadline, RELEASE_WITHIN).await.released
+    }
+
+    /// [`shutdown`](Self::shutdown), which returns at most `release_within` after the deadline.
+    pub(super) async fn shut_down(&self, deadline: Duration, release_within: Duration) -> Report {
         let state = &self.0.state;
         let (start, closer) = (Instant::now(), Closer(state));
         self.drain();
@@ -44,13 +50,15 @@ impl LockClient {
                 let flushed = crate::observe::relay::flush();
                 let _ = timeout(deadline.saturating_sub(start.elapsed()), flushed).await;
             }
-            return Ok(());
+            return Report { cut_short: None, released: Ok(()) };
         }
+        let cut_short = keys_at_work(&state.table());
         // The bodies notice that their holds have ended, and release.
         for lock in state.update(LockTable::end_all_holds) {
             state.report_loss(&lock, Loss::ShutDown);
         }
-        timeout(RELEASE_WITHIN, quiet()).await.map_err(|_| not_released(&state.table()))
+        let released = timeout(release_within, quiet()).await;
+        Report { cut_short, released: released.map_err(|_| not_released(&state.table())) }
     }
 
     /// Awaits `future`. Drops it and fails with `ShutDown` when [`shutdown`](Self::shutdown) begins.
@@ -64,6 +72,13 @@ impl LockClient {
     }
 }
 
+/// How a shutdown went.
+pub(super) struct Report {
+    /// The keys whose work had not ended by the deadline, as a text.
+    pub(super) cut_short: Option<String>,
+    pub(super) released: Result<(), LockError>,
+}
+
 /// Ends the granting of locks when it is dropped, so also if the call of `shutdown` is.
 struct Closer<'a>(&'a ClientState);
 
@@ -72,6 +87,13 @@ impl Drop for Closer<'_> {
         self.0.update(LockTable::shut_down);
         self.0.wake_driver.notify_waiters();
     }
+}
+
+/// Names the locks that are held. Not those of leaders, whose work may be an endless loop.
+fn keys_at_work(table: &LockTable) -> Option<String> {
+    let holds = table.watchdog.tagged_leases().filter(|(tag, _)| !tag.is_term);
+    let keys: BTreeSet<_> = holds.map(|(_, lease)| lease.key()).collect();
+    (!keys.is_empty()).then(|| named(&keys))
 }
 
 /// The error that names the locks which are still held, and those which may be left in the store.

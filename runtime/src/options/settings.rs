@@ -93,7 +93,7 @@ pub(crate) struct Settings {
     pub(crate) reentrant: bool,
     pub(crate) strict: bool,
     pub(crate) fencing: bool,
-    /// Whether the caller stands by to become the leader. Only statistics and views care.
+    /// Whether the caller stands by to become the leader. The protocol does not care.
     pub(crate) is_election: bool,
     /// Whether the call may let go of the hold before its body begins.
     pub(crate) is_tentative: bool,

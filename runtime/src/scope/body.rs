@@ -11,7 +11,7 @@ use tokio::runtime::Handle;
 use tokio::time::timeout;
 
 use super::frame::{Frame, Frames};
-use super::{AfterDrop, Inside, LastPoll, Scope, body_start};
+use super::{AfterDrop, Inside, LastPoll, Scope, accepted, body_start};
 use crate::error::LockError;
 use crate::lease::HoldEnd;
 use crate::observe::telemetry;
@@ -61,6 +61,10 @@ impl Locks {
     }
 
     fn begin(&self) -> Result<(), LockError> {
+        // The lock may have been acquired outside of the future that polls this body.
+        if let Some(client) = self.frames().next().and_then(Frame::client) {
+            accepted::note(&client);
+        }
         let checked = begin(self.frames());
         match self {
             Self::Own(frames) => checked.map(|()| check_on_lost(frames.as_ref())),

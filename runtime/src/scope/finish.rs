@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::future::Future;
+use std::mem;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -9,6 +10,7 @@ use futures_util::FutureExt;
 use tokio::runtime::Handle;
 
 use super::Scope;
+use super::accepted::Accepted;
 use super::body_start::Lookout;
 use super::spawned::Instrumented;
 use crate::backend::BoxFuture;
@@ -32,6 +34,7 @@ use crate::util::task;
 ///
 /// Dropping the result before `future` has got a lock cancels it. Afterwards the drop moves it to a
 /// task, on the runtime and in the `tracing` span of its last poll, and its output is discarded.
+/// [`serve`](crate::LockClient::serve) waits for that task.
 ///
 /// The task has no task-locals that were set around this call, such as the client of
 /// [`scope_default`](crate::LockClient::scope_default): set them inside `future`. A timeout inside
@@ -60,7 +63,12 @@ use crate::util::task;
 pub fn finish<F: Future + Send + 'static>(future: F) -> Finish<F> {
     let into_work =
         |future: Pin<Box<F>>| -> BoxFuture<()> { Box::pin(async { drop(future.await) }) };
-    Finish { future: Some(Box::pin(future)), into_work, last_poll: None }
+    Finish {
+        future: Some(Box::pin(future)),
+        into_work,
+        last_poll: None,
+        accepted: Accepted::default(),
+    }
 }
 
 /// The future of [`finish`].
@@ -72,6 +80,7 @@ pub struct Finish<F> {
     into_work: fn(Pin<Box<F>>) -> BoxFuture<()>,
     /// `None` until the future has got a lock.
     last_poll: Option<Surroundings>,
+    accepted: Accepted,
 }
 
 /// What was around a poll. None of it need be around the drop.
@@ -89,14 +98,16 @@ impl<F: Future> Future for Finish<F> {
         // Taken out, so that a panic drops it: it must never be polled again.
         let Some(mut future) = this.future.take() else { polled_after_end() };
         let lookout = Lookout::new();
-        let polled = future.as_mut().poll(cx);
+        let (mut accepted, scope) = (mem::take(&mut this.accepted), Scope::current());
+        accepted.add_scope(&scope);
+        let polled = accepted.during(|| future.as_mut().poll(cx));
         let has_begun = lookout.end();
         if polled.is_ready() {
             this.last_poll = None;
             return polled;
         }
         this.future = Some(future);
-        let scope = Scope::current();
+        this.accepted = accepted;
         if has_begun || !scope.is_empty() || this.last_poll.is_some() {
             let (runtime, span) = (Handle::try_current().ok(), CallerSpan::current());
             this.last_poll = Some(Surroundings { runtime, span, scope });
@@ -108,7 +119,7 @@ impl<F: Future> Future for Finish<F> {
 impl<F> Drop for Finish<F> {
     fn drop(&mut self) {
         if let (Some(future), Some(last_poll)) = (self.future.take(), self.last_poll.take()) {
-            last_poll.spawn((self.into_work)(future));
+            last_poll.spawn((self.into_work)(future), mem::take(&mut self.accepted));
         }
     }
 }
@@ -121,9 +132,9 @@ impl<F> fmt::Debug for Finish<F> {
 
 impl Surroundings {
     /// Moves `work` to a task. Drops it here if a lock around it has ended.
-    fn spawn(self, work: BoxFuture<()>) {
+    fn spawn(self, work: BoxFuture<()>, accepted: Accepted) {
         let Self { runtime: Some(runtime), span, scope } = self else { return };
-        if let Some(work) = Instrumented::take_over(work, scope) {
+        if let Some(work) = Instrumented::take_over(work, scope, accepted) {
             runtime.spawn(task::adopted(span.around(work.map(drop))));
         }
     }

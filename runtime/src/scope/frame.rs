@@ -32,6 +32,7 @@ pub(crate) struct Frame {
     /// Lets in one nested call at a time. A shared lock lets in all of them.
     permits: Semaphore,
     on_lost: OnLost,
+    is_term: bool,
     /// Whether a drop of this frame's body is not reported: its work goes on in a task, or a nested
     /// body has reported it.
     ///
@@ -87,6 +88,7 @@ impl Frame {
             limit: Timestamp::NEVER,
             permits: Semaphore::new(permits(kind)),
             on_lost: settings.on_lost,
+            is_term: settings.is_election,
             is_drop_excused: AtomicBool::new(false),
         }
     }
@@ -100,6 +102,7 @@ impl Frame {
             limit: limit.min(around.limit),
             permits: Semaphore::new(permits(around.kind())),
             on_lost: settings.on_lost,
+            is_term: around.is_term,
             is_drop_excused: AtomicBool::new(false),
         }
     }
@@ -136,6 +139,11 @@ impl Frame {
     /// Whether a loss of the lock stops the body in this frame.
     pub(crate) fn cancels(&self) -> bool {
         self.on_lost == OnLost::Cancel
+    }
+
+    /// Whether the lock is that of a leader.
+    pub(crate) fn is_term(&self) -> bool {
+        self.is_term
     }
 
     /// Keeps [`report_drop`](Self::report_drop) from reporting.

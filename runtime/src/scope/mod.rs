@@ -12,6 +12,7 @@ use std::sync::Arc;
 use self::frame::{Frame, FrameRef, Frames};
 use crate::state::ClientState;
 
+pub(crate) mod accepted;
 pub(crate) mod body;
 pub(crate) mod body_start;
 pub(crate) mod finish;

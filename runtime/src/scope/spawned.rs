@@ -10,6 +10,7 @@ use std::task::{Context, Poll, ready};
 use pin_project_lite::pin_project;
 
 use super::Scope;
+use super::accepted::Accepted;
 use super::body::{Checked, Locks};
 use super::frame::{Frame, NestedPermit};
 use crate::error::LockError;
@@ -57,8 +58,10 @@ impl LockScope {
     pub fn instrument<F: Future>(self, future: F) -> Instrumented<F> {
         let holds: Result<_, _> = self.scope.frames().map(Frame::hold).collect();
         let holds = holds.inspect_err(telemetry::task_refused);
+        let mut accepted = Accepted::default();
+        accepted.add_scope(&self.scope);
         let body = Checked::new(future, Locks::Lent(self.scope));
-        Instrumented { body, holds, permits: Vec::new() }
+        Instrumented { body, holds, permits: Vec::new(), accepted }
     }
 }
 
@@ -73,13 +76,14 @@ pin_project! {
         holds: Result<Vec<Arc<Hold>>, LockError>,
         // Keeps the siblings of nested calls waiting.
         permits: Vec<Arc<NestedPermit>>,
+        accepted: Accepted,
     }
 }
 
 impl<F> Instrumented<F> {
     /// Continues `work` that began in `scope`, in place of the bodies there. Drops it if a lock has
     /// ended.
-    pub(super) fn take_over(work: F, scope: Scope) -> Option<Self> {
+    pub(super) fn take_over(work: F, scope: Scope, accepted: Accepted) -> Option<Self> {
         let body = Checked::new(work, Locks::Moved(scope));
         let locks = body.locks();
         locks.stopping().try_for_each(Frame::check).ok()?;
@@ -87,7 +91,7 @@ impl<F> Instrumented<F> {
         let holds = locks.frames().map(Frame::hold).collect::<Result<_, _>>().ok()?;
         let permits = locks.frames().filter_map(Frame::permit).collect();
         locks.frames().for_each(Frame::excuse_drop);
-        Some(Self { body, holds: Ok(holds), permits })
+        Some(Self { body, holds: Ok(holds), permits, accepted })
     }
 }
 
@@ -100,10 +104,12 @@ impl<F: Future> Future for Instrumented<F> {
             && let Err(error) = mem::replace(this.holds, Ok(Vec::new()))
         {
             this.body.clear();
+            *this.accepted = Accepted::default();
             return Poll::Ready(Err(error));
         }
-        let outcome = ready!(this.body.as_mut().poll(cx));
+        let outcome = ready!(this.accepted.during(|| this.body.as_mut().poll(cx)));
         *this.holds = Ok(Vec::new());
+        *this.accepted = Accepted::default();
         Poll::Ready(outcome)
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use tokio::runtime::Handle;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 use super::channels::Channels;
 use super::drivers::DriverLocation;
@@ -54,6 +54,8 @@ pub(crate) struct ClientState {
     pub(crate) closing: Notify,
     /// Notified when a background release is answered.
     pub(crate) release_answered: Notify,
+    /// Has a receiver for each future of `finish` or `instrument` that uses this client.
+    pub(crate) tasks: watch::Sender<()>,
     start_driver: StartDriver,
     this: Weak<Self>,
 }
@@ -107,6 +109,7 @@ impl ClientState {
             connection_tried: Notify::new(),
             closing: Notify::new(),
             release_answered: Notify::new(),
+            tasks: watch::Sender::new(()),
             start_driver,
             this: Weak::clone(this),
         });

@@ -8,5 +8,6 @@ mod program_end;
 mod runtimes;
 #[cfg(unix)]
 mod service_ends;
+mod serving;
 mod shutdown;
 mod thread_end;

@@ -25,6 +25,7 @@ use crate::observe::telemetry;
 use crate::options::{Capacity, Settings};
 use crate::protocol::hold::Granted;
 use crate::protocol::waiters::ContentionReport;
+use crate::scope::accepted;
 use crate::state::ClientState;
 use crate::util::clock::Timestamp;
 
@@ -78,6 +79,7 @@ impl LockClient {
         let (handle, detached) = (Arc::clone(&self.0), detached.lock());
         async move {
             let (client, abandoned) = (&handle.state, &handle.abandoned);
+            accepted::note(client);
             client.may_write().map_err(LockError::config)?;
             let mut settings = handle.defaults;
             settings.resolve(Capacity::ONE)?;

@@ -1,0 +1,134 @@
+//! Runs a server until a signal, and then takes all steps of a graceful shutdown.
+
+use std::fmt::Debug;
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::{Shared, join, maybe_done};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout};
+
+use super::LockClient;
+use crate::error::{LockError, LockErrorKind};
+
+/// Completes when the server of [`LockClient::serve`] should take no new requests. Clone it to end
+/// your response streams too.
+#[derive(Clone, Debug)]
+#[must_use = "the server must await this, or it does not stop"]
+pub struct Closing(Shared<oneshot::Receiver<()>>);
+
+impl LockClient {
+    /// Runs a server until `stop` completes or the server ends, and then [shuts
+    /// down](crate::guide::shutdown) within `grace`. It installs no signal handler.
+    ///
+    /// 1. It calls [`drain`](Self::drain), and completes the [`Closing`] that `server` was given.
+    /// 2. For up to four fifths of `grace`, it waits for the server, for ticks, and for the futures of
+    ///    [`finish`](crate::tasks::finish) and [`instrument`](crate::tasks::LockScope::instrument)
+    ///    that have used this client, except a leader's. All of them still get their locks.
+    /// 3. It calls [`shutdown`](Self::shutdown), which drops the bodies that still run after nine
+    ///    tenths of `grace`. The rest is for releases and the last replies.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the call drops the server and completes `Closing`. The remaining steps are not taken.
+    ///
+    /// # Errors
+    ///
+    /// `ShutDown`, after all steps: the server failed, something was cut short, or locks are left. The
+    /// text says which.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {
+    /// use std::time::Duration;
+    ///
+    /// # let (locks, stop_signal) = (distlock::LockClient::in_memory(), async {});
+    /// // With axum: `|closing| axum::serve(listener, app).with_graceful_shutdown(closing)`.
+    /// let server = async |closing: distlock::tasks::Closing| {
+    ///     closing.await;
+    ///     std::io::Result::Ok(())
+    /// };
+    /// locks.serve(stop_signal, Duration::from_secs(25), server).await
+    /// # }
+    /// ```
+    pub async fn serve<S, E>(
+        &self,
+        stop: impl Future,
+        grace: Duration,
+        server: impl FnOnce(Closing) -> S,
+    ) -> Result<(), LockError>
+    where
+        S: IntoFuture<Output = Result<(), E>>,
+        E: Debug,
+    {
+        let (close, closing) = oneshot::channel();
+        let server = server(Closing(closing.shared())).into_future();
+        // `Debug`, as a `?` in `main` prints it: tonic's `Display` leaves out the cause.
+        let server = server.map(|end| end.err().map(|it| format!("the server failed: {it:?}")));
+        let mut server = pin!(maybe_done(server));
+        tokio::select! {
+            biased;
+            _ = stop => {}
+            () = &mut server => {}
+        }
+        let (start, tenth) = (Instant::now(), grace / 10);
+        self.drain();
+        drop(close);
+        let is_late = timeout(tenth * 8, self.work_ended(&mut server)).await.is_err();
+
+        let failed_before = self.failed_calls();
+        let deadline = (tenth * 9).saturating_sub(start.elapsed());
+        let last_replies = timeout(deadline + tenth, self.work_ended(&mut server));
+        let (report, _) = join(self.shut_down(deadline, tenth), last_replies).await;
+
+        let ticks = self.state().table().duties.ticks;
+        let counts = [
+            // If all accepted work had ended, only new work was refused.
+            ("refused calls", if is_late { self.failed_calls() - failed_before } else { 0 }),
+            ("unfinished ticks", ticks as u64),
+            ("unfinished tasks", self.state().tasks.receiver_count() as u64),
+        ];
+        let counts = counts.iter().filter(|(_, count)| *count > 0);
+        let mut cut: Vec<_> = counts.map(|(what, count)| format!("{what} ({count})")).collect();
+        cut.extend(report.cut_short.map(|keys| format!("the work under {keys}")));
+        let served = server.take_output();
+        cut.extend(served.is_none().then(|| "the server's open requests or streams".to_owned()));
+
+        let mut texts = Vec::from_iter(served.flatten());
+        if !cut.is_empty() {
+            texts.push(format!(
+                "the shutdown cut short {}: allow more than {grace:?}, or end such work when the \
+                 server is closing",
+                cut.join(", ")
+            ));
+        }
+        texts.extend(report.released.err().map(|error| error.to_string()));
+        if texts.is_empty() {
+            return Ok(());
+        }
+        Err(LockError::new(LockErrorKind::ShutDown, texts.join("; ")))
+    }
+
+    /// Tasks come last, because requests and ticks start them.
+    async fn work_ended(&self, server: impl Future<Output = ()>) {
+        server.await;
+        self.drained().await;
+        self.state().tasks.closed().await;
+    }
+
+    fn failed_calls(&self) -> u64 {
+        self.state().by_name().iter().map(|lock| lock.counts.failed).sum()
+    }
+}
+
+impl Future for Closing {
+    type Output = ();
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
+        // The drop of the sender is the signal.
+        self.0.poll_unpin(cx).map(drop)
+    }
+}
