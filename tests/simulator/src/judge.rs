@@ -22,7 +22,8 @@ use crate::world::{Simulation, note};
 /// rule about several processes, any of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rule {
-    /// A helper task keeps its locks from its creation on.
+    /// A helper task keeps its locks from its creation on. For four fifths of its grace, `serve` begins
+    /// no shutdown while such a task or the work of `finish` runs. It ends within its grace.
     Accepted,
     /// No holder believes in more time than the store has for it, unless its lock was taken on purpose.
     Belief,

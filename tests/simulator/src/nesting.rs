@@ -40,7 +40,7 @@ pub(crate) fn nest<'a>(
             let locks = chain.locks();
             let helper = LockScope::current().instrument(async move {
                 let _locks = locks;
-                call.work(&client, &held, &chain).await;
+                accepted_work(&call, &client, &held, &chain).await;
             });
             sim.spawn_user(process, helper.map(expect_lock_was_kept));
             async {}.boxed_local()
@@ -52,7 +52,7 @@ pub(crate) fn nest<'a>(
             let (call, client, held, chain) = owned();
             let work = async move {
                 let _turns = chain.turns();
-                call.work(&client, &held, &chain).await;
+                accepted_work(&call, &client, &held, &chain).await;
             };
             let work = distlock::finish(SendWrapper::new(sim.counted(process, work)));
             maybe_drop(work).map(drop).boxed_local()
@@ -71,6 +71,18 @@ pub(crate) fn pass_on(guarded: Guarded, client: &LockClient, chain: &Chain) {
         let sim = sim();
         sim.network.pause(sim.plan.pace).await;
         use_spare_guard(process, &client, &chain).await;
+    });
+}
+
+/// Work that `serve` waits for.
+async fn accepted_work(call: &Rc<Call>, client: &LockClient, held: &HeldLock, chain: &Chain) {
+    let began_late = held.is_stopping();
+    call.work(client, held, chain).await;
+    let sim = sim();
+    let has_cause =
+        began_late || held.is_lost() || sim.now() >= sim.serves_until[call.process].get();
+    sim.require(!held.is_stopping() || has_cause, Rule::Accepted, || {
+        format!("the shutdown has not waited for the work of {}", held.owner())
     });
 }
 

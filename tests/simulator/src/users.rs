@@ -4,7 +4,8 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
-use distlock::{DetachedLock, LockClient, LockErrorKind, LockGuard, LockKey};
+use distlock::tasks::Closing;
+use distlock::{DetachedLock, LockClient, LockError, LockErrorKind, LockGuard, LockKey};
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 use tokio::sync::{Notify, watch};
@@ -236,7 +237,7 @@ async fn force_unlock(client: &LockClient) {
         .await;
 }
 
-/// Shuts the client down, mostly as the manual says: after a drain, which is often aimed at a tick.
+/// Shuts the client down, by `serve` or by hand, mostly after a drain that is aimed at a tick.
 async fn shut_down(process: usize, ticks: Rc<Ticks>) {
     let sim = sim();
     let (plan, dice, client) = (&sim.plan, &sim.dice, sim.client(process));
@@ -248,6 +249,9 @@ async fn shut_down(process: usize, ticks: Rc<Ticks>) {
     })
     .await;
     ticks.drains.borrow_mut().insert(process, sim.now());
+    if dice.one_in(3) {
+        return serve(process, &ticks).await;
+    }
     if dice.one_in(3) {
         ticks.may_be_lost.set(true);
     } else {
@@ -264,7 +268,38 @@ async fn shut_down(process: usize, ticks: Rc<Ticks>) {
     let deadline = plan.time(dice, plan.pace * 2);
     note!("shuts down within {deadline:?}");
     sim.stopping.borrow_mut().push(format!("p{process}"));
-    let Err(error) = client.shutdown(deadline).await else { return };
+    expect_released(process, client.shutdown(deadline).await);
+}
+
+/// Stops a server that ends soon, fails, or has an open stream.
+async fn serve(process: usize, ticks: &Ticks) {
+    let sim = sim();
+    let (plan, dice, client) = (&sim.plan, &sim.dice, sim.client(process));
+    // Releases get a tenth of the grace: at least as long as `shutdown` gives them.
+    let (begun_at, tenth) = (sim.now(), ms(1_000) * dice.pick(&[1, 2]));
+    note!("stops serving within {:?}", tenth * 10);
+    sim.stopping.borrow_mut().push(format!("p{process}"));
+    sim.serves_until[process].set(begun_at + tenth * 8);
+    let server = async |closing: Closing| {
+        closing.await;
+        sleep(if dice.one_in(4) { LONGEST_RUN } else { plan.time(dice, plan.pace) }).await;
+        if dice.one_in(4) { Err("the listener broke") } else { Ok(()) }
+    };
+    let outcome = client.serve(async {}, tenth * 10, server).await;
+    let took = sim.now() - begun_at;
+    let has_stood_still = sim.tasks.paused_until(Thread::callers(process)) > begun_at;
+    sim.require(took <= tenth * 10 || has_stood_still, Rule::Accepted, || {
+        format!("the shutdown took {took:?}")
+    });
+    if has_stood_still {
+        ticks.may_be_lost.set(true);
+    }
+    expect_released(process, outcome);
+}
+
+fn expect_released(process: usize, shutdown: Result<(), LockError>) {
+    let sim = sim();
+    let Err(error) = shutdown else { return };
     let is_owing = error.to_string().contains("has not confirmed");
     let has_asked = !sim.network.connections_of(process).is_empty();
     let has_stood_still = !sim.tasks.paused_until(Thread::callers(process)).is_zero();

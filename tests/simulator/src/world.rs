@@ -37,6 +37,8 @@ pub(crate) struct Simulation {
     pub(crate) clients: RefCell<Vec<LockClient>>,
     /// The names of the clients whose shutdown has begun.
     pub(crate) stopping: RefCell<Vec<String>>,
+    /// For each process, until when `serve` must wait for accepted work.
+    pub(crate) serves_until: Vec<Cell<Duration>>,
     /// The guards that wait for a body to use them.
     pub(crate) spare_guards: RefCell<Vec<Guarded>>,
     /// Each unfinished task of a user has a clone of its process's entry.
@@ -79,6 +81,7 @@ impl Simulation {
             judge: RefCell::new(Judge::new(&plan)),
             clients: RefCell::default(),
             stopping: RefCell::default(),
+            serves_until: vec![Cell::default(); plan.processes],
             spare_guards: RefCell::default(),
             users: (0..plan.processes).map(|_| Rc::default()).collect(),
             start: Instant::now(),
