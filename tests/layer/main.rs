@@ -21,6 +21,7 @@ mod no_matched_path;
 mod order_of_layers;
 mod overload;
 mod own_answers;
+mod refused_uploads;
 mod rejected_requests;
 mod released_too_early_or_late;
 mod request_bodies;

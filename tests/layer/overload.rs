@@ -25,8 +25,9 @@ fn layer(locks: &LockClient) -> LockLayer {
     LockLayer::new(locks, "sku").name("sku")
 }
 
-/// Sends `request` with a body through `layer`. Also returns whether the body was read.
-async fn upload(layer: LockLayer, request: Request<Body>) -> (Answer, bool) {
+/// Sends `request` with a body, as HTTP/2, through `layer`. Also returns whether the body was read.
+async fn upload(layer: LockLayer, mut request: Request<Body>) -> (Answer, bool) {
+    *request.version_mut() = http::Version::HTTP_2;
     let app = Router::new().route("/", on_post(async |_: Bytes| ()).route_layer(layer.buffered()));
     let is_read = Arc::new(AtomicBool::new(false));
     let reading = Arc::clone(&is_read);

@@ -29,11 +29,11 @@ use crate::kit::{Answer, Door, LONG, ask, grpc, hold, post, waiters, with_header
 
 // Its `main` is not run: it names a Redis and a port that are not the test's.
 #[allow(dead_code)]
-mod readme {
+pub(crate) mod readme {
     include!("../recipes/printed/attribute.rs");
     include!("../recipes/printed/readme.rs");
 
-    pub(super) fn service(locks: &LockClient) -> Router {
+    pub(crate) fn service(locks: &LockClient) -> Router {
         app(locks)
     }
 }
@@ -44,13 +44,13 @@ const RESTOCK: &str = "/skus/7/restock";
 type Frames = mpsc::UnboundedSender<io::Result<Frame<Bytes>>>;
 
 /// Gives `request` a body that begins with "first", and ends when the sender is dropped.
-fn upload(request: Request) -> (Request, Frames) {
+pub(crate) fn upload(request: Request) -> (Request, Frames) {
     let (frames, receiver) = mpsc::unbounded_channel();
     frames.send(Ok(Frame::data("first".into()))).unwrap();
     (request.map(|_| Body::new(StreamBody::new(UnboundedReceiverStream::new(receiver)))), frames)
 }
 
-fn of_size(uri: &str, size: usize) -> Request {
+pub(crate) fn of_size(uri: &str, size: usize) -> Request {
     post(uri).map(|_| Body::from(vec![b'x'; size]))
 }
 

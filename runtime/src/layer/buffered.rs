@@ -10,17 +10,19 @@ use bytes::Bytes;
 use http::request::Parts;
 use http::{Request, Response};
 use http_body::Body;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tower_layer::Layer;
 use tower_service::Service;
 
 use super::body::{BoxError, LockBody};
 use super::decision::Decision;
 use super::future::LockFuture;
-use super::request::body::receive;
+use super::request::body::{discard, needs_discarding, receive};
+use super::request::deadline::end_of_wait;
 use super::request::head::RequestHead;
 use super::request::route;
 use super::response::description::Limit;
+use super::response::protocol::Protocol;
 use super::settings::LayerSettings;
 use crate::error::LockError;
 
@@ -140,17 +142,29 @@ where
         let clone = self.inner.clone();
         let service = mem::replace(&mut self.inner, clone);
         let (mut parts, body) = request.map(AxumBody::new).into_parts();
-        let plan = match Decision::new(&self.settings, &mut parts) {
-            Decision::Lock(plan) if !body.is_end_stream() && self.buffers(&mut parts) => plan,
-            decision => {
-                return LockFuture::new(decision, service, Request::from_parts(parts, body));
-            }
+        let decision = Decision::new(&self.settings, &mut parts);
+        let reads = match &decision {
+            Decision::Lock(_) => true,
+            Decision::Reject(response) => needs_discarding(&parts, response.status()),
+            Decision::RunUnlocked | Decision::RunUnmatched(_) => false,
         };
+        if !reads || body.is_end_stream() || !self.buffers(&mut parts) {
+            return LockFuture::new(decision, service, Request::from_parts(parts, body));
+        }
         let LayerSettings { max_body_size, body_timeout, .. } = *self.settings;
         #[expect(clippy::async_yields_async, reason = "it is the next state of the same future")]
         LockFuture::receiving(Box::pin(async move {
-            let plan = match plan.unless_queue_is_full() {
+            let plan = match decision.unless_queue_is_full() {
                 Decision::Lock(plan) => plan,
+                Decision::Reject(response) if needs_discarding(&parts, response.status()) => {
+                    // It may have reserved capacity, which a refused request must not keep.
+                    drop(service);
+                    let deadline = end_of_wait(&parts, &Protocol::of(&parts.headers));
+                    let left = deadline.map_or(body_timeout, |end| end - Instant::now());
+                    // The refusal stands, however the discarding ends.
+                    let _ = timeout(left.min(body_timeout), discard(body, max_body_size)).await;
+                    return LockFuture::reject(response);
+                }
                 rejection => {
                     return LockFuture::new(rejection, service, Request::from_parts(parts, body));
                 }

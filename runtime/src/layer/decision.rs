@@ -83,22 +83,23 @@ impl Decision {
             Err(error) => Self::Reject(responder.respond(error, Handler::NotBegun)),
         }
     }
+
+    /// Rejects the request if its lock's queue is full now. Call it in the request's own poll, where
+    /// the locks around it are known.
+    pub(crate) fn unless_queue_is_full(self) -> Self {
+        let Self::Lock(plan) = self else { return self };
+        let is_in_time = plan.time_left() != Some(Duration::ZERO);
+        match is_in_time.then(|| plan.lock.refusal_of_full_queue()).flatten() {
+            Some(error) => Self::Reject(plan.responder.respond(error, Handler::NotBegun)),
+            None => Self::Lock(plan),
+        }
+    }
 }
 
 impl Plan {
     /// How long the request may still wait, if it has a deadline.
     pub(crate) fn time_left(&self) -> Option<Duration> {
         self.deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()))
-    }
-
-    /// Rejects the request if its lock's queue is full now. Call it in the request's own poll, where
-    /// the locks around it are known.
-    pub(crate) fn unless_queue_is_full(self) -> Decision {
-        let is_in_time = self.time_left() != Some(Duration::ZERO);
-        match is_in_time.then(|| self.lock.refusal_of_full_queue()).flatten() {
-            Some(error) => Decision::Reject(self.responder.respond(error, Handler::NotBegun)),
-            None => Decision::Lock(self),
-        }
     }
 
     /// Starts to wait for the lock, for no longer than the request has left.

@@ -1,8 +1,11 @@
-//! Receives a request body into memory.
+//! Receives a request body into memory, or discards it.
 
 use axum_core::body::Body;
 use bytes::Bytes;
 use futures_util::stream;
+use http::header::EXPECT;
+use http::request::Parts;
+use http::{StatusCode, Version};
 use http_body::{Body as _, Frame};
 use http_body_util::{BodyExt, StreamBody};
 
@@ -27,4 +30,22 @@ pub(crate) async fn receive(mut body: Body, max_size: usize) -> Option<Body> {
     };
     let frames = [Ok(Frame::data(Bytes::from(data))), end];
     Some(Body::new(StreamBody::new(stream::iter(frames))))
+}
+
+/// Whether to read the body of a request before refusing it with `status`. On HTTP/1 an unread body
+/// closes the connection, and a proxy that is still sending takes that for a failed server.
+pub(crate) fn needs_discarding(parts: &Parts, status: StatusCode) -> bool {
+    parts.version < Version::HTTP_2
+        && !parts.headers.contains_key(EXPECT)
+        && !matches!(status, StatusCode::PAYLOAD_TOO_LARGE | StatusCode::REQUEST_TIMEOUT)
+}
+
+/// Reads `body` without keeping it, until it ends, fails, or is known to exceed `max_size` bytes.
+pub(crate) async fn discard(mut body: Body, max_size: usize) {
+    let mut size = 0;
+    while body.size_hint().lower().saturating_add(size) <= max_size as u64
+        && let Some(Ok(frame)) = body.frame().await
+    {
+        size += frame.data_ref().map_or(0, Bytes::len) as u64;
+    }
 }
