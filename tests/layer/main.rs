@@ -8,6 +8,7 @@ mod stock;
 mod kit;
 
 // Tests, grouped by what can break.
+mod behind_nginx;
 mod client_leaves;
 mod common_stacks;
 mod events;

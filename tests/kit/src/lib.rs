@@ -31,6 +31,8 @@ pub mod http;
 #[cfg(feature = "stores")]
 mod mariadb;
 #[cfg(feature = "stores")]
+mod nginx;
+#[cfg(feature = "stores")]
 mod postgres_server;
 #[cfg(feature = "stores")]
 mod store_server;
@@ -62,6 +64,7 @@ pub use self::version::acquire_command;
 pub use self::{
     etcd_server::{Entry, Etcd, coded},
     mariadb::{MariadbServer, Rows, run as mysql_query},
+    nginx::Nginx,
     postgres_server::{
         POOLED_SESSIONS, PostgresServer, query as postgres_query, try_query as try_postgres_query,
     },
