@@ -113,12 +113,8 @@ async fn refusal_is_a_status_that_says_when_to_try_again() {
 
     assert_eq!(status.code(), Code::Aborted, "{status:?}");
     assert!(status.message().starts_with("Another request is working on this"));
-    let details: google::Status = prost::Message::decode(status.details()).unwrap();
-    assert_eq!((details.code, details.message.as_str()), (10, status.message()));
-    let [any] = &details.details[..] else { panic!("{details:?}") };
-    assert_eq!(any.type_url, "type.googleapis.com/google.rpc.RetryInfo");
-    let info: google::RetryInfo = prost::Message::decode(&any.value[..]).unwrap();
-    let delay = Duration::try_from(info.retry_delay.unwrap()).unwrap();
+    assert_eq!(reason(&status), "BUSY");
+    let delay = retry_delay(&status).unwrap();
     assert!(delay > LONG / 2 && delay <= LONG, "{delay:?}");
 
     let missing = client.count(CountRequest {}).await.unwrap_err();
@@ -180,6 +176,7 @@ async fn lock_lost_in_mid_call_is_aborted_with_an_unknown_outcome() {
 
     let status = tokio::time::timeout(SOON, asked).await.unwrap().unwrap().unwrap_err();
     assert_eq!(status.code(), Code::Aborted);
+    assert_eq!(reason(&status), "LOST");
     assert!(status.message().contains("is unknown"), "{status:?}");
 }
 
@@ -217,6 +214,7 @@ async fn error_of_a_lock_becomes_a_status() {
     let status = Status::from(error);
 
     assert_eq!(status.code(), Code::Aborted);
+    assert_eq!(reason(&status), "BUSY");
     assert!(!status.message().contains("layer:status"), "keys are nobody's business");
     let invalid = client.lock(LockKey::literal("")).acquire().await.unwrap_err();
     assert_eq!(Status::from(invalid).code(), Code::InvalidArgument);
@@ -259,6 +257,7 @@ async fn shutdown_forbids_the_retry_of_an_annotated_method_only_if_it_has_begun(
             tokio::spawn(async move {
                 let status = client.deduct(deduct()).await.unwrap_err();
                 assert_eq!(status.code(), Code::Unavailable);
+                assert_eq!(reason(&status), "SHUT_DOWN");
                 status.metadata().get("grpc-retry-pushback-ms").cloned()
             })
         };
@@ -311,6 +310,32 @@ async fn buffered_messages_of_waiters_do_not_block_their_channel() {
     assert_eq!((door.finished(), door.most()), (50, 1));
 }
 
+/// The reason in the `ErrorInfo` of `status`, which must agree with its `type`.
+pub(crate) fn reason(status: &Status) -> String {
+    let any = details(status).pop().unwrap();
+    assert_eq!(any.type_url, "type.googleapis.com/google.rpc.ErrorInfo");
+    let info: google::ErrorInfo = prost::Message::decode(&any.value[..]).unwrap();
+    assert_eq!(info.domain, "distlock");
+    let name = info.reason.to_lowercase().replace('_', "-");
+    assert_eq!(info.metadata["type"], format!("urn:distlock:{name}"));
+    info.reason
+}
+
+/// The delay in the `RetryInfo` of `status`, which is the first detail if there is one.
+pub(crate) fn retry_delay(status: &Status) -> Option<Duration> {
+    let any = details(status).remove(0);
+    (any.type_url == "type.googleapis.com/google.rpc.RetryInfo").then(|| {
+        let info: google::RetryInfo = prost::Message::decode(&any.value[..]).unwrap();
+        Duration::try_from(info.retry_delay.unwrap()).unwrap()
+    })
+}
+
+fn details(status: &Status) -> Vec<google::Any> {
+    let rich: google::Status = prost::Message::decode(status.details()).unwrap();
+    assert_eq!((Code::from(rich.code), rich.message.as_str()), (status.code(), status.message()));
+    rich.details
+}
+
 /// The messages of `google.rpc`, as a client knows them.
 mod google {
     #[derive(Clone, PartialEq, prost::Message)]
@@ -329,6 +354,16 @@ mod google {
         pub(super) type_url: String,
         #[prost(bytes = "vec", tag = "2")]
         pub(super) value: Vec<u8>,
+    }
+
+    #[derive(Clone, PartialEq, prost::Message)]
+    pub(super) struct ErrorInfo {
+        #[prost(string, tag = "1")]
+        pub(super) reason: String,
+        #[prost(string, tag = "2")]
+        pub(super) domain: String,
+        #[prost(map = "string, string", tag = "3")]
+        pub(super) metadata: std::collections::HashMap<String, String>,
     }
 
     #[derive(Clone, PartialEq, prost::Message)]

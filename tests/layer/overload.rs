@@ -15,6 +15,7 @@ use futures_util::{FutureExt, stream};
 use http::Request;
 use tokio::time::sleep;
 
+use crate::grpc::retry_delay;
 use crate::kit::{Answer, LONG, ask, grpc, hold, post, waiters};
 
 fn sku(locks: &LockClient) -> LockRequest {
@@ -117,5 +118,6 @@ async fn retry_after_is_at_most_a_lease_if_the_rest_of_the_holder_s_is_unknown()
     let (call, _) = upload(lock, grpc("/")).await;
 
     assert_eq!(http.header("retry-after"), Some("10"));
-    assert_eq!(call.header("grpc-retry-pushback-ms"), Some("10000"));
+    let status = tonic::Status::from_header_map(&call.headers).unwrap();
+    assert_eq!(retry_delay(&status), Some(Duration::from_secs(10)));
 }

@@ -98,9 +98,8 @@ on_basic_stores! {
             Some("Another request is working on this. Nothing was done; try again later.")
         );
         assert!(answer.header("grpc-status-details-bin").is_some());
-        // For clients that retry by themselves.
-        let pushback: i32 = answer.header("grpc-retry-pushback-ms").unwrap().parse().unwrap();
-        assert!((1..=19_800).contains(&pushback), "{pushback}");
+        // It would replace the backoff of the client's retry policy.
+        assert_eq!(answer.header("grpc-retry-pushback-ms"), None);
     }
 }
 

@@ -9,6 +9,7 @@ use http::StatusCode;
 use testkit::{CommandLog, RedisServer, on_basic_stores, unique_key};
 use tokio::time::Instant;
 
+use crate::grpc::{reason, retry_delay};
 use crate::kit::{ANSWERED, Door, LONG, ask, connected, grpc, hold, post, slack, with_header};
 
 fn app(layer: LockLayer, door: &Door) -> Router {
@@ -29,7 +30,8 @@ on_basic_stores! {
         let waited = begun.elapsed();
 
         assert_eq!(answer.header("grpc-status"), Some("4"));
-        assert_eq!(answer.header("grpc-status-details-bin"), None);
+        let status = tonic::Status::from_header_map(&answer.headers).unwrap();
+        assert_eq!((reason(&status).as_str(), retry_delay(&status)), ("DEADLINE", None));
         assert!(waited >= Duration::from_millis(1_450), "{waited:?}");
         // The wait ends early enough for the response to travel back. Exact if time is paused.
         assert!(waited < Duration::from_millis(1_490) + slack(&store), "{waited:?}");

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::buffered::BufferedLockService;
 use super::finish::FinishService;
 use super::response::description::{Circumstances, Description};
-use super::response::grpc::{DO_NOT_RETRY, RETRY_PUSHBACK, status_with_retry_info};
+use super::response::grpc::{DO_NOT_RETRY, RETRY_PUSHBACK, status_details};
 use super::service::LockService;
 use crate::error::{LockError, LockErrorKind};
 use crate::scope::Scope;
@@ -32,17 +32,14 @@ impl From<LockError> for Status {
     fn from(error: LockError) -> Self {
         let description = Description::new(&error, Circumstances::IN_HANDLER);
         description.report(&error);
-        let message = description.detail;
-        let details = error.retry_advice().map(|delay| {
-            Bytes::from(status_with_retry_info(description.grpc_code, &message, delay))
-        });
+        let details = status_details(&description, &description.detail, error.retry_advice());
         let mut metadata = MetadataMap::new();
         // For other errors, the client's retry policy decides.
         if has_interrupted_work(&error) {
             metadata.insert(RETRY_PUSHBACK, MetadataValue::from_static(DO_NOT_RETRY));
         }
         let code = Code::from_i32(i32::from(description.grpc_code));
-        Self::with_details_and_metadata(code, message, details.unwrap_or_default(), metadata)
+        Self::with_details_and_metadata(code, description.detail, Bytes::from(details), metadata)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Responses to gRPC requests: a status in the headers of a response without a body, which gRPC calls
 //! "trailers-only".
 //!
-//! The two protobuf messages are encoded by hand. They are small, and so the response needs no protobuf
+//! The protobuf messages are encoded by hand. They are small, and so the response needs no protobuf
 //! library and is the same with and without the feature `tonic`.
 
 use std::fmt::Write;
@@ -13,6 +13,7 @@ use http::{HeaderName, Response};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
 use super::description::Description;
+use super::problem::TYPE;
 use super::rejection::Rejection;
 
 pub(crate) fn response(
@@ -32,46 +33,60 @@ pub(crate) fn response(
     if let Ok(message) = HeaderValue::from_str(&percent_encoded(&message)) {
         headers.insert(GRPC_MESSAGE, message);
     }
-    if let Some(pushback) = pushback(rejection) {
-        headers.insert(HeaderName::from_static(RETRY_PUSHBACK), pushback);
+    // Never a delay: clients obey that in place of their own backoff, and ours is only an estimate.
+    // See <https://github.com/grpc/proposal/blob/master/A6-client-retries.md#pushback>.
+    if rejection.has_begun() {
+        headers.insert(RETRY_PUSHBACK, HeaderValue::from_static(DO_NOT_RETRY));
     }
-    if let Some(delay) = rejection.retry_after() {
-        let details = base64(&status_with_retry_info(description.grpc_code, &message, delay));
-        if let Ok(details) = HeaderValue::from_str(&details) {
-            headers.insert(GRPC_STATUS_DETAILS, details);
-        }
+    let details = base64(&status_details(description, &message, rejection.retry_after()));
+    if let Ok(details) = HeaderValue::from_str(&details) {
+        headers.insert(GRPC_STATUS_DETAILS, details);
     }
     response
 }
 
-/// Tells clients with automatic retries when to retry. A negative number forbids the retry, because
-/// the handler may have done a part of its work. See
-/// <https://github.com/grpc/proposal/blob/master/A6-client-retries.md#pushback>.
-fn pushback(rejection: &Rejection) -> Option<HeaderValue> {
-    if rejection.has_begun() {
-        return Some(HeaderValue::from_static(DO_NOT_RETRY));
+/// A `google.rpc.Status` with an `ErrorInfo`, and with a `RetryInfo` if there is a `delay`.
+pub(crate) fn status_details(
+    description: &Description,
+    message: &str,
+    delay: Option<Duration>,
+) -> Vec<u8> {
+    let mut status = Vec::new();
+    varint_field(&mut status, 1, u64::from(description.grpc_code));
+    bytes_field(&mut status, 2, message.as_bytes());
+    // First, for clients that were written when it was the only detail.
+    if let Some(delay) = delay {
+        bytes_field(&mut status, 3, &pair(RETRY_INFO, &retry_info(delay)));
     }
-    let delay = rejection.retry_after()?;
-    // Rounded up, so that the retry does not come a moment too early.
-    let milliseconds = delay.as_micros().div_ceil(1_000);
-    Some(HeaderValue::from(i32::try_from(milliseconds).unwrap_or(i32::MAX)))
+    bytes_field(&mut status, 3, &pair(ERROR_INFO, &error_info(description.name)));
+    status
 }
 
-/// A `google.rpc.Status` whose details are one `google.rpc.RetryInfo`.
-pub(crate) fn status_with_retry_info(code: u8, message: &str, delay: Duration) -> Vec<u8> {
+fn retry_info(delay: Duration) -> Vec<u8> {
     let mut duration = Vec::new();
     varint_field(&mut duration, 1, delay.as_secs());
     varint_field(&mut duration, 2, u64::from(delay.subsec_nanos()));
-    let mut retry_info = Vec::new();
-    bytes_field(&mut retry_info, 1, &duration);
-    let mut any = Vec::new();
-    bytes_field(&mut any, 1, b"type.googleapis.com/google.rpc.RetryInfo");
-    bytes_field(&mut any, 2, &retry_info);
-    let mut status = Vec::new();
-    varint_field(&mut status, 1, u64::from(code));
-    bytes_field(&mut status, 2, message.as_bytes());
-    bytes_field(&mut status, 3, &any);
-    status
+    let mut info = Vec::new();
+    bytes_field(&mut info, 1, &duration);
+    info
+}
+
+fn error_info(name: &str) -> Vec<u8> {
+    // Google's `error_details.proto` asks for a reason in upper snake case.
+    let reason = name.to_ascii_uppercase().replace('-', "_");
+    let mut info = Vec::new();
+    bytes_field(&mut info, 1, reason.as_bytes());
+    bytes_field(&mut info, 2, b"distlock");
+    bytes_field(&mut info, 3, &pair("type", format!("{TYPE}{name}").as_bytes()));
+    info
+}
+
+/// A `google.protobuf.Any`, or an entry of a map: both have the same encoding.
+fn pair(name: &str, value: &[u8]) -> Vec<u8> {
+    let mut pair = Vec::new();
+    bytes_field(&mut pair, 1, name.as_bytes());
+    bytes_field(&mut pair, 2, value);
+    pair
 }
 
 fn varint_field(message: &mut Vec<u8>, number: u8, value: u64) {
@@ -123,6 +138,9 @@ const GRPC_STATUS_DETAILS: HeaderName = HeaderName::from_static("grpc-status-det
 pub(crate) const RETRY_PUSHBACK: &str = "grpc-retry-pushback-ms";
 pub(crate) const DO_NOT_RETRY: &str = "-1";
 
+const ERROR_INFO: &str = "type.googleapis.com/google.rpc.ErrorInfo";
+const RETRY_INFO: &str = "type.googleapis.com/google.rpc.RetryInfo";
+
 const BASE64: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 
 #[cfg(test)]
@@ -144,14 +162,9 @@ mod tests {
     }
 
     #[test]
-    fn status_is_what_protobuf_says() {
-        let status = status_with_retry_info(10, "x", Duration::from_millis(1500));
-        let url = b"type.googleapis.com/google.rpc.RetryInfo";
-        let mut expected = vec![0x08, 10, 0x12, 1, b'x', 0x1a, 2 + 40 + 2 + 10, 0x0a, 40];
-        expected.extend_from_slice(url);
+    fn retry_info_is_what_protobuf_says() {
         // 500_000_000 nanoseconds take five bytes.
-        expected
-            .extend_from_slice(&[0x12, 10, 0x0a, 8, 0x08, 1, 0x10, 0x80, 0xca, 0xb5, 0xee, 0x01]);
-        assert_eq!(status, expected);
+        let expected = [0x0a, 8, 0x08, 1, 0x10, 0x80, 0xca, 0xb5, 0xee, 0x01];
+        assert_eq!(retry_info(Duration::from_millis(1500)), expected);
     }
 }

@@ -37,7 +37,7 @@ fn document(rejection: &Rejection, description: &Description) -> String {
     format!("{{{}}}", members.join(","))
 }
 
-const TYPE: &str = "urn:distlock:";
+pub(super) const TYPE: &str = "urn:distlock:";
 
 /// The condition that the request did not meet, by its name in RFC 4918, section 16. A response with the
 /// status 423 should contain one (section 11.3).
