@@ -6,6 +6,7 @@
 mod stock;
 
 mod kit;
+mod shop;
 
 // Tests, grouped by what can break.
 mod behind_nginx;
@@ -14,6 +15,7 @@ mod common_stacks;
 mod events;
 mod fits_into_services;
 mod grpc;
+mod grpc_streams;
 mod handler_outlives_client;
 mod key_template;
 mod lock_in_handler;

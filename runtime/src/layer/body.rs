@@ -9,6 +9,7 @@ use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use pin_project_lite::pin_project;
 
+use super::decision::Responder;
 use crate::backend::BoxFuture;
 use crate::call::entries::Entries;
 use crate::error::LockError;
@@ -24,11 +25,14 @@ pin_project! {
     ///
     /// With [`Hold::UntilBodyEnd`](super::Hold::UntilBodyEnd) the body holds the lock. If the lock
     /// is lost, the body ends with a [`LockError`], so that no client mistakes it for complete:
-    /// over HTTP/1 the transfer is cut off, over HTTP/2 and in gRPC the stream is reset. Dropping
-    /// it drops the inner body, then releases in the background.
+    /// over HTTP/1 the transfer is cut off, and over HTTP/2 the stream is reset. A gRPC stream ends
+    /// with the error's status in its trailers instead. Dropping the body drops the inner body,
+    /// then releases in the background.
     pub struct LockBody<B> {
         #[pin]
         state: State<B>,
+        // Builds the trailers of a locked gRPC stream, if its lock ends.
+        grpc: Option<Box<Responder>>,
     }
 }
 
@@ -56,23 +60,24 @@ pin_project! {
 impl<B> LockBody<B> {
     pub(crate) fn rejection(bytes: Bytes) -> Self {
         let bytes = (!bytes.is_empty()).then_some(bytes);
-        Self { state: State::Rejection { bytes } }
+        Self { state: State::Rejection { bytes }, grpc: None }
     }
 
-    pub(crate) fn locked(body: B, entries: Entries) -> Self {
+    pub(crate) fn locked(body: B, entries: Entries, grpc: Option<Responder>) -> Self {
         let (last_poll, watch, entries) = (LastPoll::default(), Watch::default(), Some(entries));
-        Self { state: State::Locked { last_poll, body, after: AfterDrop, watch, entries } }
+        let state = State::Locked { last_poll, body, after: AfterDrop, watch, entries };
+        Self { state, grpc: grpc.map(Box::new) }
     }
 
     pub(crate) fn unlocked(body: B) -> Self {
-        Self { state: State::Unlocked { body } }
+        Self { state: State::Unlocked { body }, grpc: None }
     }
 }
 
 /// An empty body, which outer layers such as CORS and timeouts need for their own responses.
 impl<B> Default for LockBody<B> {
     fn default() -> Self {
-        Self { state: State::Done }
+        Self { state: State::Done, grpc: None }
     }
 }
 
@@ -88,8 +93,9 @@ where
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
-        let mut state = self.project().state;
-        loop {
+        let this = self.project();
+        let mut state = this.state;
+        let error = loop {
             match state.as_mut().project() {
                 StateProj::Rejection { bytes } => {
                     return Poll::Ready(bytes.take().map(|bytes| Ok(Frame::data(bytes))));
@@ -119,7 +125,7 @@ where
                         }
                         Err(error) => {
                             state.set(State::Done);
-                            return Poll::Ready(Some(Err(error.into())));
+                            break error;
                         }
                     };
                     let entries = entries.take();
@@ -135,14 +141,18 @@ where
                     state.set(State::Done);
                     return Poll::Ready(match released {
                         Ok(()) => last.map(Ok),
-                        Err(error) => Some(Err(error.into())),
+                        Err(error) => break error,
                     });
                 }
                 StateProj::Unlocked { body } => {
                     return body.poll_frame(cx).map_err(Into::into);
                 }
             }
-        }
+        };
+        Poll::Ready(Some(match this.grpc.take() {
+            Some(responder) => Ok(Frame::trailers(responder.trailers(error))),
+            None => Err(error.into()),
+        }))
     }
 
     fn is_end_stream(&self) -> bool {

@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::Response;
+use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use http::request::Parts;
+use http::{HeaderMap, Response};
 use tokio::time::Instant;
 
 use super::request::deadline::end_of_wait;
@@ -13,6 +14,7 @@ use super::request::head::{RequestHead, invalid};
 use super::request::route;
 use super::request::route::Route;
 use super::response::description::{Circumstances, Handler, Limit, MountPoint};
+use super::response::grpc::GRPC_STATUS;
 use super::response::protocol::Protocol;
 use super::response::rejection::{HeadCopy, Rejection};
 use super::settings::LayerSettings;
@@ -155,17 +157,36 @@ impl Responder {
         &self.settings
     }
 
+    /// Whether the client reads a status from the trailers of a response with these `headers`.
+    pub(crate) fn can_use_trailers(&self, headers: &HeaderMap) -> bool {
+        self.protocol.has_trailers() && Protocol::of(headers).has_trailers()
+    }
+
     /// Logs `error` and builds the response.
     pub(crate) fn respond(self, error: LockError, handler: Handler) -> Response<Bytes> {
+        let (rejection, custom) = self.reject(error, handler);
+        custom.unwrap_or_else(|| rejection.response())
+    }
+
+    /// Logs `error` and builds the trailers that end a gRPC stream.
+    pub(crate) fn trailers(self, error: LockError) -> HeaderMap {
+        let (rejection, custom) = self.reject(error, Handler::Begun);
+        let custom = custom.filter(|response| response.headers().contains_key(GRPC_STATUS));
+        let mut trailers = custom.unwrap_or_else(|| rejection.response()).into_parts().0.headers;
+        trailers.remove(CONTENT_LENGTH);
+        trailers.remove(CONTENT_TYPE);
+        trailers
+    }
+
+    /// Logs `error`. Returns it as a rejection, with the response of `on_rejected` if that is set.
+    fn reject(self, error: LockError, handler: Handler) -> (Rejection, Option<Response<Bytes>>) {
         let Self { settings, protocol, head, mount_point, limit } = self;
         let circumstances = Circumstances { handler, mount_point, limit };
         let head = head.map_or_else(HeadCopy::default, |head| *head);
         let rejection =
             Rejection::new(error, circumstances, protocol, head).disclosing(settings.disclosure);
         rejection.report();
-        match &settings.on_rejected {
-            Some(on_rejected) => on_rejected(&rejection),
-            None => rejection.response(),
-        }
+        let custom = settings.on_rejected.as_ref().map(|on_rejected| on_rejected(&rejection));
+        (rejection, custom)
     }
 }

@@ -157,7 +157,10 @@ where
                         // `entries` is taken only together with the call.
                         let Some(entries) = entries else { polled_after_end() };
                         if !response.body().is_end_stream() {
-                            let body = |body| LockBody::locked(body, entries);
+                            let grpc = this
+                                .responder
+                                .take_if(|it| it.can_use_trailers(response.headers()));
+                            let body = |body| LockBody::locked(body, entries, grpc);
                             return Poll::Ready(Ok(response.map(body)));
                         }
                         let release = Box::pin(entries.release());

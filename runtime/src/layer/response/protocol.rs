@@ -30,6 +30,11 @@ impl Protocol {
             Self::Http
         }
     }
+
+    /// Whether the status of a call is in HTTP trailers. gRPC-Web has it in the body.
+    pub(crate) fn has_trailers(&self) -> bool {
+        matches!(self, Self::Grpc { content_type } if content_type == "application/grpc")
+    }
 }
 
 #[cfg(test)]

@@ -1,0 +1,8 @@
+//! Servers of the service in the manual's page on gRPC. `tests/peers` calls them too.
+
+pub(crate) mod probe;
+pub(crate) mod proto;
+
+pub(crate) use probe::{Probe, Seen, serve_locked};
+
+pub(crate) const TOKEN: &str = "sesame";
