@@ -16,6 +16,7 @@ mod events;
 mod fits_into_services;
 mod grpc;
 mod grpc_streams;
+mod grpc_uploads;
 mod handler_outlives_client;
 mod key_template;
 mod lock_in_handler;

@@ -5,12 +5,13 @@ use std::future::Future;
 use std::marker::PhantomData;
 use std::mem;
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use http::{Request, Response};
 use http_body::Body;
 use pin_project_lite::pin_project;
+use tokio::sync::oneshot::Sender;
 use tower_layer::Layer;
 use tower_service::Service;
 
@@ -27,6 +28,9 @@ use crate::scope::finish::{Finish, finish};
 /// cancelled as usual. A lost lock, `max_hold` and `shutdown` still end a body.
 ///
 /// Inside a `LockLayer`, it also keeps that layer's lock held until the handler ends.
+///
+/// With the feature `tonic`, a gRPC upload that its client cancels fails with `ABORTED`; tonic alone
+/// reports a normal end. The request's body must be that of tonic or axum, as it is in `named_layer`.
 ///
 /// [The guide](crate::guide::routes#clients-that-hang-up) says what is not covered. For code
 /// without tower there is [`finish`](crate::finish).
@@ -104,7 +108,15 @@ where
     fn call(&mut self, request: Request<B>) -> Self::Future {
         let clone = self.inner.clone();
         let service = mem::replace(&mut self.inner, clone);
-        FinishFuture { call: finish(ReadyCall::new(service, request)), body: PhantomData }
+        #[cfg(feature = "tonic")]
+        let (request, responded) = super::grpc_upload::watch(request);
+        #[cfg(not(feature = "tonic"))]
+        let responded = None;
+        FinishFuture {
+            responded,
+            call: finish(ReadyCall::new(service, request)),
+            body: PhantomData,
+        }
     }
 }
 
@@ -119,6 +131,8 @@ pin_project! {
     where
         S: Service<Request<B>>,
     {
+        // Before `call`, so that a gRPC upload knows of a drop before a task reads on.
+        responded: Option<Sender<()>>,
         #[pin]
         call: Finish<ReadyCall<S, Request<B>>>,
         body: PhantomData<fn() -> R>,
@@ -132,7 +146,13 @@ where
     type Output = Result<Response<LockBody<R>>, S::Error>;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        self.project().call.poll(cx).map_ok(|response| response.map(LockBody::unlocked))
+        let this = self.project();
+        let outcome = ready!(this.call.poll(cx));
+        if let Some(responded) = this.responded.take() {
+            // It fails if the method has dropped the request's body.
+            let _ = responded.send(());
+        }
+        Poll::Ready(outcome.map(|response| response.map(LockBody::unlocked)))
     }
 }
 

@@ -20,6 +20,8 @@ mod settings;
 #[cfg(feature = "axum")]
 mod extractor;
 #[cfg(feature = "tonic")]
+mod grpc_upload;
+#[cfg(feature = "tonic")]
 mod tonic;
 
 pub use body::{BoxError, LockBody};
