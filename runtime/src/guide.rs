@@ -101,6 +101,13 @@ pub mod getting_started {}
 #[doc = include_str!("../docs/glossary.md")]
 pub mod glossary {}
 
+/// A server of tonic with locks: streams, health checks, deadlines and retries.
+///
+// No doctests: `tests/layer` runs this server.
+#[doc = include_str!("links.md")]
+#[cfg_attr(not(doctest), doc = include_str!("../docs/grpc.md"))]
+pub mod grpc {}
+
 /// What you can rely on, and when you need no lock.
 ///
 #[doc = include_str!("links.md")]
@@ -206,7 +213,7 @@ pub mod recipes {}
 #[doc = include_str!("../docs/redis.md")]
 pub mod redis {}
 
-/// Locking routes of axum and services of tonic: [`layer`](crate::layer).
+/// Locking routes of axum and other services: [`layer`](crate::layer).
 ///
 #[doc = include_str!("links.md")]
 #[cfg_attr(any(not(doctest), all(feature = "axum", feature = "page")), doc = include_str!("../docs/routes.md"))]

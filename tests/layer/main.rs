@@ -15,6 +15,7 @@ mod common_stacks;
 mod events;
 mod fits_into_services;
 mod grpc;
+mod grpc_page;
 mod grpc_streams;
 mod grpc_uploads;
 mod handler_outlives_client;

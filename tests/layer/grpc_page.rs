@@ -1,0 +1,139 @@
+//! The code of the manual's page on gRPC, as printed.
+
+use std::fs;
+use std::net::SocketAddr;
+
+use distlock::LockClient;
+use distlock::layer::LockLayer;
+use testkit::{eventually, repository};
+use tonic::client::Grpc;
+use tonic::transport::Server;
+use tonic::{Code, Request, Response, Result};
+use tonic_health::pb::HealthCheckRequest;
+use tonic_health::pb::health_check_response::ServingStatus;
+use tonic_health::pb::health_client::HealthClient;
+use tonic_prost::ProstCodec;
+
+use crate::grpc::reason;
+use crate::grpc_streams::{ITEM, channel, import, signed};
+use crate::kit::hold;
+use crate::shop::probe::listen;
+use crate::shop::proto::Item;
+use crate::shop::proto::stock_server::StockServer;
+use crate::shop::{Instance, PATIENCE, Probe};
+
+async fn call(address: SocketAddr, method: &str, request: Request<Item>) -> Result<Item> {
+    let mut client = Grpc::new(channel(address).await);
+    client.ready().await.unwrap();
+    let path = format!("/shop.Stock/{method}").parse().unwrap();
+    client.unary(request, path, ProstCodec::<Item, Item>::default()).await.map(Response::into_inner)
+}
+
+async fn health(address: SocketAddr) -> ServingStatus {
+    let mut client = HealthClient::new(channel(address).await);
+    client.check(HealthCheckRequest::default()).await.unwrap().get_ref().status()
+}
+
+#[test]
+fn page_shows_the_files_that_run() {
+    let page = fs::read_to_string(repository().join("runtime/docs/grpc.md")).unwrap();
+    let blocks = page.split("```").skip(1).step_by(2);
+    let blocks: Vec<_> = blocks.map(|block| block.split_once('\n').unwrap().1).collect();
+
+    let files = [
+        include_str!("../recipes/printed/shop.proto"),
+        include_str!("../recipes/printed/grpc.rs"),
+        include_str!("../recipes/printed/grpc_whole_server.rs"),
+        include_str!("../recipes/printed/grpc_retries.json"),
+    ];
+    assert_eq!(blocks, files);
+}
+
+#[tokio::test]
+async fn keys_come_from_the_message_and_from_metadata() {
+    let shop = Instance::start().await;
+    shop.redis.run::<()>(&["SET", "stock:lock:8", "a rival", "EX", "600"]);
+
+    call(shop.address, "Sell", signed(ITEM)).await.unwrap();
+    let busy = call(shop.address, "Sell", signed(Item { sku_id: 8 })).await.unwrap_err();
+    call(shop.address, "Audit", signed(ITEM)).await.unwrap();
+
+    assert_eq!(reason(&busy), "BUSY");
+    assert_eq!(shop.printed("auditing tenant:north"), 1);
+}
+
+#[tokio::test]
+async fn health_checks_and_strangers_never_reach_the_lock() {
+    let shop = Instance::start().await;
+
+    // Without a tenant, the lock would answer `INVALID_ARGUMENT`.
+    let stranger = call(shop.address, "Audit", Request::new(ITEM)).await.unwrap_err();
+
+    assert_eq!(stranger.code(), Code::Unauthenticated);
+    assert_eq!(health(shop.address).await, ServingStatus::Serving);
+}
+
+#[tokio::test]
+async fn duplex_calls_for_one_key_exclude_each_other() {
+    let shop = Instance::start().await;
+    let (rows, mut replies) = import(shop.address).await.unwrap();
+
+    assert_eq!(reason(&import(shop.address).await.unwrap_err()), "BUSY");
+
+    drop(rows);
+    assert_eq!(replies.message().await.unwrap(), None);
+    assert_eq!(shop.printed("committed"), 1);
+    import(shop.address).await.unwrap();
+}
+
+#[tokio::test]
+async fn producer_stops_with_its_lock() {
+    let mut shop = Instance::start().await;
+    let (rows, mut replies) = import(shop.address).await.unwrap();
+
+    shop.redis.run::<()>(&["DEL", "tenant:north"]);
+
+    assert_eq!(reason(&replies.message().await.unwrap_err()), "LOST");
+    drop((rows, replies));
+    shop.terminate();
+    assert!(shop.exit().await);
+    assert_eq!(shop.printed("committed"), 0);
+}
+
+#[tokio::test]
+async fn stream_that_is_open_at_sigterm_completes() {
+    let mut shop = Instance::start().await;
+    let (rows, mut replies) = import(shop.address).await.unwrap();
+    let socket = tokio::net::TcpStream::connect(shop.address).await.unwrap();
+    let (_idle, mut connection) = h2::client::handshake(socket).await.unwrap();
+    let mut pings = connection.ping_pong().unwrap();
+    let connection = tokio::spawn(connection);
+    pings.ping(h2::Ping::opaque()).await.unwrap();
+
+    shop.terminate();
+
+    eventually("idle connections are closed", PATIENCE, async || connection.is_finished()).await;
+    assert!(shop.is_locked("tenant:north"));
+    drop(rows);
+    assert_eq!(replies.message().await.unwrap(), None);
+    assert!(shop.exit().await);
+    assert_eq!((shop.printed("committed"), shop.is_locked("tenant:north")), (1, false));
+}
+
+#[tokio::test]
+async fn layer_around_a_whole_server_locks_only_the_method_that_it_names() {
+    let (locks, (address, incoming)) = (LockClient::in_memory(), listen());
+    let lock = LockLayer::new(&locks, "tenant:<header:x-tenant>").max_waiters(0);
+    let mut server = include!("../recipes/printed/grpc_whole_server.rs");
+    let router = server.add_service(tonic_health::server::health_reporter().1);
+    let router = router.add_service(StockServer::new(Probe::Echo));
+    tokio::spawn(async move { router.serve_with_incoming(incoming).await });
+    let _held = hold(&locks, "tenant:north").await;
+
+    assert_eq!(reason(&call(address, "Audit", signed(ITEM)).await.unwrap_err()), "QUEUE_FULL");
+    assert_eq!(health(address).await, ServingStatus::Serving);
+    // Reflection is such a duplex call.
+    import(address).await.unwrap();
+    let unknown = call(address, "Unknown", signed(ITEM)).await.unwrap_err();
+    assert_eq!(unknown.code(), Code::Unimplemented);
+}
