@@ -29,6 +29,7 @@ use actix_web::web::{Data, Path, get, post};
 use actix_web::{App, HttpResponse, HttpServer, ResponseError};
 use distlock::{LockClient, LockError, distributed_lock};
 use rusqlite::{Connection, OptionalExtension};
+use tokio::signal;
 
 async fn deduct(shop: Data<Shop>, sku_id: Path<u64>) -> Result<HttpResponse, ShopError> {
     // `finish` lets a sale that has begun run to its end, even if actix drops the handler.
@@ -134,9 +135,22 @@ async fn main() -> Result<(), Box<dyn Error>> {
             .route("/skus/{sku_id}/deduct", post().to(deduct))
             .route("/ready", get().to(ready))
     };
-    let server = HttpServer::new(app).shutdown_timeout(2).bind(("127.0.0.1", port))?;
+    let server = HttpServer::new(app).bind(("127.0.0.1", port))?;
     println!("listening on http://{}", server.addrs()[0]);
-    // Ends on SIGTERM or Ctrl-C, and drops the handlers that are still at work by then.
-    server.run().await?;
-    Ok(locks.shutdown(Duration::from_secs(1)).await?)
+    let server = |closing| server.shutdown_signal(closing).run();
+    Ok(locks.serve(stop_signal()?, Duration::from_secs(10), server).await?)
+}
+
+/// Completes at SIGTERM, which Kubernetes, Docker and systemd send, or at Ctrl-C.
+fn stop_signal() -> std::io::Result<impl Future<Output = ()>> {
+    #[cfg(unix)]
+    let mut terminate = signal::unix::signal(signal::unix::SignalKind::terminate())?;
+    #[cfg(windows)]
+    let mut terminate = signal::windows::ctrl_shutdown()?;
+    Ok(async move {
+        tokio::select! {
+            _ = terminate.recv() => {}
+            _ = signal::ctrl_c() => {}
+        }
+    })
 }

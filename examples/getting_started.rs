@@ -13,6 +13,7 @@ use axum::routing::{delete, post};
 use axum::{Router, extract::Path};
 use distlock::layer::{FinishLayer, LockLayer};
 use distlock::{LockClient, LockError, distributed_lock};
+use tokio::signal;
 
 // One caller at a time for each report, across all instances. The others wait for up to 30 seconds.
 #[distributed_lock(key = "report:<id>", wait = "30s")]
@@ -39,5 +40,12 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let port = env::var("PORT").map_or(Ok(3000), |port| port.parse())?;
     let listener = tokio::net::TcpListener::bind(("127.0.0.1", port)).await?;
     println!("listening on http://{}", listener.local_addr()?);
-    Ok(axum::serve(listener, app(&locks)).await?)
+
+    #[cfg(unix)]
+    let mut stop = signal::unix::signal(signal::unix::SignalKind::terminate())?;
+    #[cfg(windows)]
+    let mut stop = signal::windows::ctrl_c()?;
+    // At SIGTERM, accepted work finishes and its locks are released, within 25 seconds.
+    let server = |closing| axum::serve(listener, app(&locks)).with_graceful_shutdown(closing);
+    Ok(locks.serve(stop.recv(), Duration::from_secs(25), server).await?)
 }

@@ -29,8 +29,8 @@
 //! The example prints the address of a page that shows who holds which lock.
 //!
 //! If you kill the instance that holds the lock (`kill -9`), the other one sells once the lease
-//! expires. If you stop it with `kill` or Ctrl-C, it releases the lock, even if its handler is
-//! stuck (`stop.rs`).
+//! expires. If you stop it with `kill` or Ctrl-C, it finishes its sales. A handler that is stuck
+//! is dropped after nine seconds, and its lock is released.
 
 use std::env;
 use std::error::Error;
@@ -49,10 +49,7 @@ use distlock::page::LocksPage;
 use distlock::{HeldLock, LockClient, LockError, distributed_lock};
 use rusqlite::{Connection, OptionalExtension};
 use tokio::net::TcpListener;
-
-use stop::serve_until_stopped;
-
-mod stop;
+use tokio::signal;
 
 /// All routes of the shop.
 fn app(locks: &LockClient, shop: Shop) -> Router {
@@ -199,8 +196,20 @@ async fn main() -> Result<(), Box<dyn Error>> {
     println!("who holds which lock: http://operator:demo@{address}/admin/locks");
     println!("listening on http://{address}");
     let app = app(&locks, shop);
-    serve_until_stopped(&locks, |stop| {
-        axum::serve(listener, app).with_graceful_shutdown(stop).into_future()
+    let server = |closing| axum::serve(listener, app).with_graceful_shutdown(closing);
+    Ok(locks.serve(stop_signal()?, Duration::from_secs(10), server).await?)
+}
+
+/// Completes at SIGTERM, which Kubernetes, Docker and systemd send, or at Ctrl-C.
+fn stop_signal() -> std::io::Result<impl Future<Output = ()>> {
+    #[cfg(unix)]
+    let mut terminate = signal::unix::signal(signal::unix::SignalKind::terminate())?;
+    #[cfg(windows)]
+    let mut terminate = signal::windows::ctrl_shutdown()?;
+    Ok(async move {
+        tokio::select! {
+            _ = terminate.recv() => {}
+            _ = signal::ctrl_c() => {}
+        }
     })
-    .await
 }

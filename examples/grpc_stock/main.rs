@@ -35,6 +35,7 @@ use distlock::layer::{FinishLayer, LockLayer};
 use distlock::{HeldLock, LockClient, distributed_lock};
 use rusqlite::{Connection, OptionalExtension};
 use tokio::net::TcpListener;
+use tokio::signal;
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::service::LayerExt;
 use tonic::transport::server::{Router, Server};
@@ -43,11 +44,9 @@ use tonic::{Request, Response, Status};
 use stock::stock_client::StockClient;
 use stock::stock_server::{Stock, StockServer};
 use stock::{CountReply, CountRequest, DeductReply, DeductRequest};
-use stop::serve_until_stopped;
 
 #[allow(missing_docs, unreachable_pub, unused_qualifications, clippy::all)]
 mod stock;
-mod stop;
 
 /// The service behind its lock.
 fn server(locks: &LockClient, shop: Shop) -> Router {
@@ -172,7 +171,22 @@ async fn serve() -> Result<(), Box<dyn Error>> {
     let listener = TcpListener::bind(("127.0.0.1", port)).await?;
     println!("listening on http://{}", listener.local_addr()?);
     let (server, incoming) = (server(&locks, shop), TcpListenerStream::new(listener));
-    serve_until_stopped(&locks, |stop| server.serve_with_incoming_shutdown(incoming, stop)).await
+    let server = |closing| server.serve_with_incoming_shutdown(incoming, closing);
+    Ok(locks.serve(stop_signal()?, Duration::from_secs(10), server).await?)
+}
+
+/// Completes at SIGTERM, which Kubernetes, Docker and systemd send, or at Ctrl-C.
+fn stop_signal() -> std::io::Result<impl Future<Output = ()>> {
+    #[cfg(unix)]
+    let mut terminate = signal::unix::signal(signal::unix::SignalKind::terminate())?;
+    #[cfg(windows)]
+    let mut terminate = signal::windows::ctrl_shutdown()?;
+    Ok(async move {
+        tokio::select! {
+            _ = terminate.recv() => {}
+            _ = signal::ctrl_c() => {}
+        }
+    })
 }
 
 async fn deduct(address: &str, sku_id: u64) -> Result<(), Box<dyn Error>> {

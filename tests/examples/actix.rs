@@ -50,7 +50,7 @@ async fn busy_lock_and_dead_store_have_their_statuses_and_sigterm_frees_the_lock
 
     kill_process(Pid::from_child(&stuck.child), Signal::TERM).unwrap();
     eventually("it ends", SOON, async || stuck.child.try_wait().unwrap().is_some()).await;
-    assert!(stuck.child.wait().unwrap().success());
+    assert_eq!(stuck.child.wait().unwrap().code(), Some(1), "a sale was cut short");
     assert!(!is_held());
 
     redis.kill();

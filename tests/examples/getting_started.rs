@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use rustix::process::{Pid, Signal, kill_process};
 use testkit::http::{fetch, post, request};
 use testkit::{RedisServer, eventually, example};
 use tokio::task::JoinHandle;
@@ -49,6 +50,18 @@ async fn second_instance_gets_the_lock_of_a_killed_one() {
 
     assert_eq!(writing.await.unwrap(), None);
     service.page_shows("-X POST localhost:3002/reports/8", waited.text());
+}
+
+#[tokio::test]
+async fn plain_kill_lets_the_report_finish_and_leaves_no_lock() {
+    let mut service = Service::start();
+    let (writing, _) = service.begin_report(9).await;
+
+    kill_process(Pid::from_child(&service.instances[0].child), Signal::TERM).unwrap();
+
+    assert!(writing.await.unwrap().unwrap().ends_with("wrote report 9\n"));
+    assert!(service.instances[0].child.wait().unwrap().success());
+    assert!(!service.redis.run::<bool>(&["EXISTS", "report:9"]));
 }
 
 struct Service {

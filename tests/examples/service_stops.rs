@@ -1,10 +1,9 @@
-//! The end of a service, as `stop.rs` of the examples shows it: a signal while its handlers are stuck
-//! under their locks.
+//! The end of an example service: a signal while its handlers are stuck under their locks.
 
 use std::io::Write;
 use std::net::TcpStream;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use redis::AsyncCommands;
 use rustix::process::{Pid, Signal, kill_process};
@@ -76,7 +75,7 @@ impl Service {
         });
     }
 
-    /// Waits until all 50 locks are held, sends the signal, and sees that they are free soon, and the service ends.
+    /// Waits until all 50 locks are held, sends the signal, and sees that the service leaves none.
     async fn frees(mut self, first: u64, signal: Signal) {
         let keys: Vec<_> = (first..first + 50).map(|sku| format!("stock:lock:{sku}")).collect();
         let mut redis = self.redis.connection().await;
@@ -84,14 +83,9 @@ impl Service {
         let limit = Duration::from_secs(60);
         eventually("all handlers are at work", limit, async || held().await == keys.len()).await;
         kill_process(Pid::from_child(&self.instance.child), signal).unwrap();
-        let start = Instant::now();
-        eventually("all locks are free", limit, async || held().await == 0).await;
-        let took = start.elapsed();
-        // A second at most, and some more for a busy machine. A lease lasts nine seconds.
-        assert!(took < Duration::from_secs(5), "{took:?}");
-        println!("50 locks were free after {took:?}");
         let has_ended = async || self.instance.child.try_wait().unwrap().is_some();
         eventually("the service ends", limit, has_ended).await;
-        assert!(self.instance.child.wait().unwrap().success());
+        assert_eq!(self.instance.child.wait().unwrap().code(), Some(1), "sales were cut short");
+        assert_eq!(held().await, 0);
     }
 }

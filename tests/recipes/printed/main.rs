@@ -3,6 +3,8 @@ pub mod stock;
 
 use std::{env, error::Error, time::Duration};
 
+use tokio::signal;
+
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     tracing_subscriber::fmt().init(); // The log has the reason for each 500 and 503.
@@ -13,5 +15,10 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
     let app = service::with_layers(stock::routes(db), Duration::from_secs(30));
     let listener = tokio::net::TcpListener::bind(setting("ADDRESS")?).await?;
-    Ok(axum::serve(listener, app).await?)
+    #[cfg(unix)]
+    let mut stop = signal::unix::signal(signal::unix::SignalKind::terminate())?;
+    #[cfg(windows)]
+    let mut stop = signal::windows::ctrl_c()?;
+    let server = |closing| axum::serve(listener, app).with_graceful_shutdown(closing);
+    Ok(locks.serve(stop.recv(), Duration::from_secs(25), server).await?)
 }

@@ -1,6 +1,7 @@
 use axum::{Router, extract::Path, routing::post};
 use distlock::LockClient;
 use distlock::layer::{FinishLayer, LockLayer};
+use tokio::{signal, time::Duration};
 
 fn app(locks: &LockClient) -> Router {
     // The same lock on a route, taken after the request body has arrived.
@@ -16,5 +17,12 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let locks = LockClient::connect("redis://127.0.0.1/").await?;
     locks.install_default()?; // The attribute uses this client.
     let listener = tokio::net::TcpListener::bind("127.0.0.1:3000").await?;
-    Ok(axum::serve(listener, app(&locks)).await?)
+
+    #[cfg(unix)]
+    let mut stop = signal::unix::signal(signal::unix::SignalKind::terminate())?;
+    #[cfg(windows)]
+    let mut stop = signal::windows::ctrl_c()?;
+    // At SIGTERM, accepted work finishes and its locks are released, within 25 seconds.
+    let server = |closing| axum::serve(listener, app(&locks)).with_graceful_shutdown(closing);
+    Ok(locks.serve(stop.recv(), Duration::from_secs(25), server).await?)
 }
