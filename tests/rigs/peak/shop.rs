@@ -27,7 +27,7 @@ pub(crate) enum Shape {
     Cart,
     /// A cart of two hot keys.
     TwoHotKeys,
-    /// Three readers for each writer. Readers alone never queue.
+    /// Three readers for each writer, in random order. Readers alone never queue.
     Shared,
     /// Three holders.
     Limited,
@@ -52,10 +52,10 @@ impl Shop {
     /// Whether one more buyer is served before they leave: at their deadline, or after twice `wait`.
     pub(crate) async fn buy(self: Arc<Self>, wait: Duration) -> bool {
         let buyer = self.buyers.fetch_add(1, Relaxed);
-        let (locks, turn) = (&self.instances[buyer % 2].clone(), buyer / 2);
+        let locks = &self.instances[buyer % 2].clone();
         let (hot, own) = (LockKey::literal("hot"), LockKey::literal(format!("sku:{buyer}")));
         let request = match self.shape {
-            Shape::Shared if turn % 4 > 0 => locks.lock(hot).shared(),
+            Shape::Shared if fastrand::u8(..4) > 0 => locks.lock(hot).shared(),
             Shape::Plain | Shape::Shared => locks.lock(hot),
             Shape::Fencing => locks.lock(hot).fencing(),
             Shape::Cart => locks.lock_all([hot, own]),
