@@ -48,6 +48,11 @@ pub trait Line: Send + Sync {
     /// Closes the connection if a reply is outstanding.
     fn retire(&self);
 
+    /// How many acquires may be in flight, if that is bounded as on a database.
+    fn slots(&self) -> Option<u32> {
+        None
+    }
+
     /// Sends the request `name` for these owners, which the store is to `execute`. Ends with its reply.
     fn send(
         &self,

@@ -13,6 +13,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
 use crate::network::{ConnectionId, Direction, Network};
+use crate::plan::Feature;
 use crate::world::{note, sim};
 
 /// Connects `process`.
@@ -62,6 +63,10 @@ impl Line for Connection {
 
     fn silent_for(&self) -> Duration {
         self.0.silent_for()
+    }
+
+    fn slots(&self) -> Option<u32> {
+        sim().plan.has(Feature::Slots).then_some(4)
     }
 
     fn retire(&self) {

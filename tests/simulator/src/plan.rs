@@ -56,6 +56,8 @@ pub(crate) enum Feature {
     Shutdown,
     Signal,
     SingleTries,
+    /// The memory store takes only a few acquires at a time, as the databases do.
+    Slots,
     /// Bodies spawn tasks, use `finish`, and pass guards on. It includes nested calls.
     Tasks,
 }
@@ -87,6 +89,7 @@ impl Plan {
             Shutdown,
             Signal,
             SingleTries,
+            Slots,
             Tasks,
         ];
         let odds = dice.pick(&[2, 3, 5]);

@@ -10,6 +10,7 @@ use uuid::Uuid;
 use super::{MemoryBackend, MemoryChannel, MemoryStore};
 use crate::backend::per_runtime::PerRuntime;
 use crate::backend::reporter::Reporter;
+use crate::backend::slots::Slots;
 use crate::backend::{
     Acquired, AdminChannel, Backend, BoxFuture, Capabilities, Channel, Contended, Events, Holder,
     Issued, ListPage, Lock, Occupancy, Released, Renewal, Renewed, Replaced, StoreError,
@@ -28,6 +29,7 @@ pub(crate) struct RemoteBackend {
 struct RemoteChannel {
     line: Arc<dyn Line>,
     far: Arc<dyn Channel>,
+    slots: Option<Slots>,
 }
 
 /// A client as the store sees it, at the far end of a line.
@@ -67,7 +69,7 @@ impl Backend for RemoteBackend {
     fn open(&self) -> BoxFuture<StoreResult<Arc<dyn Channel>>> {
         let far = Arc::clone(&self.store.channel) as Arc<dyn Channel>;
         let opening = self.runtimes.open(|reporter| async {
-            Ok(Arc::new(RemoteChannel { line: open_line(reporter).await?, far }))
+            Ok(Arc::new(RemoteChannel::new(open_line(reporter).await?, far)))
         });
         Box::pin(async { Ok(opening.await? as Arc<dyn Channel>) })
     }
@@ -80,7 +82,7 @@ impl Backend for RemoteBackend {
             let events = Arc::new(RemoteClient { line: Arc::downgrade(&line), far });
             let far = store.open_listening(Arc::<RemoteClient>::downgrade(&events)).await?;
             line.keep(events);
-            Ok(Arc::new(RemoteChannel { line, far }) as Arc<dyn Channel>)
+            Ok(Arc::new(RemoteChannel::new(line, far)) as Arc<dyn Channel>)
         })
     }
 
@@ -95,6 +97,10 @@ async fn open_line(reporter: Reporter) -> StoreResult<Arc<dyn Line>> {
 }
 
 impl RemoteChannel {
+    fn new(line: Arc<dyn Line>, far: Arc<dyn Channel>) -> Self {
+        Self { slots: line.slots().map(|most| Slots::new(1..=most)), line, far }
+    }
+
     /// Has `request` take effect when it arrives. The memory store answers at the first poll.
     fn send<'a, T: Send + 'static>(
         &self,
@@ -128,6 +134,10 @@ impl Channel for RemoteChannel {
 
     fn retire(&self, _key: &str) {
         self.line.retire();
+    }
+
+    fn slots(&self) -> Option<&Slots> {
+        self.slots.as_ref()
     }
 
     fn delivers_events(&self) -> bool {
