@@ -6,7 +6,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::body::Body;
 use axum::routing::post;
-use distlock::layer::{Hold, LockLayer};
+use distlock::layer::{FinishLayer, Hold, LockLayer};
 use distlock::{LockClient, OnLost};
 use futures_util::stream;
 use http::HeaderMap;
@@ -99,6 +99,34 @@ async fn shutdown_ends_a_stream_with_unavailable() {
     tokio::spawn(async move { locks.shutdown(Duration::ZERO).await });
 
     assert_interrupted(&replies.message().await.unwrap_err(), Code::Unavailable, "SHUT_DOWN");
+}
+
+#[tokio::test]
+async fn interrupted_stream_fails_the_upload_that_a_task_reads() {
+    type Mount = fn(Router, LockLayer) -> Router;
+    let mounts: [Mount; 3] = [
+        |app, lock| app.layer(lock).layer(FinishLayer::new()),
+        |app, lock| app.layer(FinishLayer::new()).layer(lock),
+        |app, lock| app.layer(lock.buffered().buffer_when(|_| false)),
+    ];
+    for mount in mounts {
+        let (locks, (readers, mut reader)) = (LockClient::in_memory(), unbounded_channel());
+        let method = move |mut upload: Body| async move {
+            let first = upload.frame().await.unwrap().map(|row| row.into_data().unwrap());
+            readers.send(tokio::spawn(upload.collect())).unwrap();
+            let replies = stream::select(stream::iter([first]), stream::pending());
+            ([("content-type", GRPC)], Body::from_stream(replies))
+        };
+        let app = Router::new().route("/shop.Stock/Import", post(method));
+        let address = testkit::http::serve(mount(app, lock(&locks, "import"))).await;
+        let (rows, mut replies) = import(address).await.unwrap();
+
+        tokio::spawn(async move { locks.shutdown(Duration::ZERO).await });
+        assert_eq!(replies.message().await.unwrap_err().code(), Code::Unavailable);
+        drop(rows);
+
+        assert!(reader.recv().await.unwrap().await.unwrap().is_err());
+    }
 }
 
 /// The trailers with which `max_hold` ends an endless response, or `None` if its body fails.

@@ -20,6 +20,7 @@ use super::future::LockFuture;
 use super::request::body::{discard, needs_discarding, receive};
 use super::request::deadline::end_of_wait;
 use super::request::head::RequestHead;
+use super::request::interruption::Interruption;
 use super::request::route;
 use super::response::description::Limit;
 use super::response::protocol::Protocol;
@@ -141,8 +142,11 @@ where
     fn call(&mut self, request: Request<B>) -> Self::Future {
         let clone = self.inner.clone();
         let service = mem::replace(&mut self.inner, clone);
-        let (mut parts, body) = request.map(AxumBody::new).into_parts();
+        let (mut parts, mut body) = request.map(AxumBody::new).into_parts();
         let decision = Decision::new(&self.settings, &mut parts);
+        if let Some(interruption) = parts.extensions.get::<Interruption>() {
+            body = AxumBody::new(interruption.clone().guard(body, axum_core::Error::new));
+        }
         let reads = match &decision {
             Decision::Lock(_) => true,
             Decision::Reject(response) => needs_discarding(&parts, response.status()),

@@ -11,13 +11,14 @@ use tokio::time::Instant;
 
 use super::request::deadline::end_of_wait;
 use super::request::head::{RequestHead, invalid};
+use super::request::interruption::Interruption;
 use super::request::route;
 use super::request::route::Route;
 use super::response::description::{Circumstances, Handler, Limit, MountPoint};
 use super::response::grpc::GRPC_STATUS;
 use super::response::protocol::Protocol;
 use super::response::rejection::{HeadCopy, Rejection};
-use super::settings::LayerSettings;
+use super::settings::{Hold, LayerSettings};
 use crate::call::acquire::Acquire;
 use crate::client::LockRequest;
 use crate::error::{LockError, LockErrorKind};
@@ -45,6 +46,8 @@ pub(crate) struct Responder {
     head: Option<Box<HeadCopy>>,
     mount_point: MountPoint,
     limit: Limit,
+    /// Only set for a gRPC call whose response will hold the lock.
+    interruption: Option<Interruption>,
 }
 
 impl Decision {
@@ -141,7 +144,7 @@ impl Plan {
 }
 
 impl Responder {
-    fn new(settings: &Arc<LayerSettings>, parts: &Parts, mount_point: MountPoint) -> Self {
+    fn new(settings: &Arc<LayerSettings>, parts: &mut Parts, mount_point: MountPoint) -> Self {
         let protocol = Protocol::of(&parts.headers);
         let head = settings.on_rejected.as_ref().map(|_| {
             Box::new(HeadCopy {
@@ -150,7 +153,10 @@ impl Responder {
                 headers: parts.headers.clone(),
             })
         });
-        Self { settings: Arc::clone(settings), protocol, head, mount_point, limit: Limit::Wait }
+        let interruption = (protocol.has_trailers() && matches!(settings.hold, Hold::UntilBodyEnd))
+            .then(|| Interruption::of(&mut parts.extensions));
+        let settings = Arc::clone(settings);
+        Self { settings, protocol, head, mount_point, limit: Limit::Wait, interruption }
     }
 
     pub(crate) fn settings(&self) -> &LayerSettings {
@@ -168,8 +174,11 @@ impl Responder {
         custom.unwrap_or_else(|| rejection.response())
     }
 
-    /// Logs `error` and builds the trailers that end a gRPC stream.
+    /// Logs `error`, fails the upload, and builds the trailers that end a gRPC stream.
     pub(crate) fn trailers(self, error: LockError) -> HeaderMap {
+        if let Some(interruption) = &self.interruption {
+            interruption.interrupt();
+        }
         let (rejection, custom) = self.reject(error, Handler::Begun);
         let custom = custom.filter(|response| response.headers().contains_key(GRPC_STATUS));
         let mut trailers = custom.unwrap_or_else(|| rejection.response()).into_parts().0.headers;
@@ -180,7 +189,7 @@ impl Responder {
 
     /// Logs `error`. Returns it as a rejection, with the response of `on_rejected` if that is set.
     fn reject(self, error: LockError, handler: Handler) -> (Rejection, Option<Response<Bytes>>) {
-        let Self { settings, protocol, head, mount_point, limit } = self;
+        let Self { settings, protocol, head, mount_point, limit, .. } = self;
         let circumstances = Circumstances { handler, mount_point, limit };
         let head = head.map_or_else(HeadCopy::default, |head| *head);
         let rejection =

@@ -17,6 +17,7 @@ use tokio::sync::oneshot::{self, Receiver, Sender};
 use tonic::body::Body as TonicBody;
 use tonic::{Code, Status};
 
+use super::request::interruption::Interruption;
 use super::response::protocol::Protocol;
 
 /// Wraps the body of a gRPC request. Send on the result when the method has responded: dropping it
@@ -28,7 +29,10 @@ pub(super) fn watch<B: 'static>(mut request: Request<B>) -> (Request<B>, Option<
         return (request, None);
     }
     let (sender, responded) = oneshot::channel();
-    let upload = |body| Upload { body, responded, is_end_in_doubt: false };
+    let interruption = Interruption::of(request.extensions_mut());
+    let upload = |body| {
+        interruption.guard(Upload { body, responded, is_end_in_doubt: false }, Status::aborted)
+    };
     let body: &mut dyn Any = request.body_mut();
     if let Some(body) = body.downcast_mut::<TonicBody>() {
         *body = TonicBody::new(upload(mem::take(body)));

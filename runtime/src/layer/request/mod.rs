@@ -6,6 +6,7 @@ mod axum;
 pub(crate) mod body;
 pub(crate) mod deadline;
 pub(crate) mod head;
+pub(crate) mod interruption;
 pub(crate) mod key;
 pub(crate) mod route;
 mod value;
