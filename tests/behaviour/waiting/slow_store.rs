@@ -12,6 +12,7 @@ use crate::common::{LONG, LockText, RENEWED, literal, ms, renews};
 
 on_servers!(queue_of_our_own_requests_is_no_outage: redis quorum postgres mysql etcd zookeeper);
 on_servers!(queue_of_abandoned_requests_is_no_outage: redis postgres mysql);
+on_servers!(batch_that_outlasts_the_timeout_is_no_outage: postgres);
 on_servers!(renewals_do_not_queue_behind_a_burst_of_releases: postgres);
 on_servers!(connections_that_died_together_cost_one_timeout: redis postgres mysql etcd);
 
@@ -83,6 +84,21 @@ async fn queue_of_abandoned_requests_is_no_outage(scene: Scene) {
     );
 
     assert_eq!(scene.proxies[0].connections(), connections, "a connection was replaced");
+}
+
+/// The network carries many single acquires within a timeout, but not one batch of them.
+async fn batch_that_outlasts_the_timeout_is_no_outage(scene: Scene) {
+    let keys: Vec<_> = (0..64).map(|at| format!("held:{at}:{}", "x".repeat(100))).collect();
+    let held = scene.direct.lock_all(keys.iter().map(|key| literal(key))).lease(10 * LONG);
+    let _held = held.acquire().await.unwrap();
+    let client = scene.connected(TIMEOUT).await;
+    scene.proxies[0].throttle(3_000);
+
+    let tries = join_all(keys.iter().map(|key| runs_unlocked(&client, key, Duration::ZERO)));
+
+    for outcome in tries.await {
+        assert_kind(outcome, LockErrorKind::Timeout);
+    }
 }
 
 /// The releases take half a minute, and each is a request of its own.

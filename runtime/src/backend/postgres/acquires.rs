@@ -63,7 +63,7 @@ impl Batched for Acquire {
     const BATCHES_IN_FLIGHT: Option<usize> = Some(COMMITS_IN_FLIGHT);
 
     fn may_join(&self, connection: &Connection) -> bool {
-        !connection.shared.blocked.contains(&self.lock.key)
+        connection.shared.may_batch() && !connection.shared.blocked.contains(&self.lock.key)
     }
 
     async fn alone(self, connection: &Arc<Connection>) -> StoreResult<Self::Reply> {

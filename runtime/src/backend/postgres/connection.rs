@@ -163,6 +163,7 @@ impl Connection {
                     // The server has answered the first try, so the connection is not dead.
                     return Ok(None);
                 }
+                self.shared.note_timeout();
                 self.close();
                 let text = format!("postgres at {} did not answer within {limit:?}", self.name);
                 return Err(StoreError::unavailable(text));

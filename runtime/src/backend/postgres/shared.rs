@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use super::config::PostgresConfig;
 use super::conflicts::BlockedKeys;
 use crate::backend::StoreWarning;
+use crate::util::clock::{Clock, Timestamp};
 use crate::util::mutex::Mutex;
 
 #[derive(Debug)]
@@ -17,6 +18,7 @@ pub(super) struct Shared {
     /// has fenced it. Relaxed, as is `version`: neither guards other data.
     was_writable: AtomicBool,
     version: AtomicU32,
+    unbatched_until: Mutex<Timestamp>,
     warnings: Mutex<Warnings>,
 }
 
@@ -33,6 +35,7 @@ impl Shared {
             config,
             was_writable: AtomicBool::new(false),
             version: AtomicU32::new(0),
+            unbatched_until: Mutex::new(Timestamp::ZERO),
             warnings: Mutex::default(),
         }
     }
@@ -59,6 +62,17 @@ impl Shared {
         self.version.store(version, Ordering::Relaxed);
     }
 
+    /// Whether acquires may share a commit. A batch is answered as a whole, so on a slow server it
+    /// looks like silence. After a timeout, single requests show whether there is an outage.
+    pub(super) fn may_batch(&self) -> bool {
+        Clock::Boot.now() >= *self.unbatched_until.lock()
+    }
+
+    pub(super) fn note_timeout(&self) {
+        let pause = self.config.response_timeout.saturating_mul(UNBATCHED_FOR);
+        *self.unbatched_until.lock() = Clock::Boot.now() + pause;
+    }
+
     /// Has the client log `text`, unless it has done so before.
     pub(super) fn warn(&self, text: String) {
         let mut warnings = self.warnings.lock();
@@ -72,3 +86,6 @@ impl Shared {
         mem::take(&mut self.warnings.lock().untaken)
     }
 }
+
+/// In response timeouts. If the server is still slow then, the next batch costs another connection.
+const UNBATCHED_FOR: u32 = 30;
