@@ -228,6 +228,25 @@ pub(crate) trait Channel: fmt::Debug + Send + Sync {
     /// taken for that lease in the same step.
     fn issue_token(&self, lock: &Lock, take: Option<Duration>) -> BoxFuture<StoreResult<Issued>>;
 
+    /// An [`acquire`](Self::acquire) whose caller waits if it is refused, so that a rival will do as
+    /// the holder. Override this if it takes longer to tell whether that rival has the lock.
+    fn acquire_before_wait(
+        &self,
+        lock: &Lock,
+        lease: Duration,
+    ) -> BoxFuture<StoreResult<Acquired>> {
+        self.acquire(lock, lease)
+    }
+
+    /// The same for an [`issue_token`](Self::issue_token) that takes the lock.
+    fn issue_token_before_wait(
+        &self,
+        lock: &Lock,
+        lease: Duration,
+    ) -> BoxFuture<StoreResult<Issued>> {
+        self.issue_token(lock, Some(lease))
+    }
+
     /// Extends leases that their owners still hold. Shortens a lease only if its renewal says so.
     /// Returns one result per renewal, in order: a failure on one key does not affect the others.
     /// Fails only if no renewal got a reply.

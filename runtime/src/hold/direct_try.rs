@@ -190,15 +190,27 @@ impl<'a> DirectTry<'a> {
             PendingGrant::of_try(client, Grant { lock: lock.clone(), granted, token })
         };
         let mut unanswered = Unanswered { client, lock, lease, channel: Some(&channel) };
+        // Unlike `may_wait`, this covers the tries of a call with several keys.
+        let waits = !self.settings.wait().is_zero() && self.settings.max_waiters > 0;
         let outcome = if self.settings.fencing {
-            match within(left, channel.issue_token(lock, Some(lease))).await? {
+            let request = if waits {
+                channel.issue_token_before_wait(lock, lease)
+            } else {
+                channel.issue_token(lock, Some(lease))
+            };
+            match within(left, request).await? {
                 Ok(Issued::Token(token)) => Ok(pending(self.sent_at, Some(token))),
                 Ok(Issued::HeldBy(holder)) => Err(Refusal::Held(Some(holder))),
                 Ok(Issued::Gone) => Err(Refusal::Held(None)),
                 Err(error) => Err(error.into()),
             }
         } else {
-            match within(left, channel.acquire(lock, lease)).await? {
+            let request = if waits {
+                channel.acquire_before_wait(lock, lease)
+            } else {
+                channel.acquire(lock, lease)
+            };
+            match within(left, request).await? {
                 Ok(Acquired::Granted) => Ok(pending(self.sent_at, None)),
                 Ok(Acquired::HeldBy(holder)) => Err(Refusal::Held(Some(holder))),
                 Err(error) => Err(error.into()),

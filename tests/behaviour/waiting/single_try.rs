@@ -143,6 +143,22 @@ async fn split_that_lasts_is_an_error_and_no_outage() {
 }
 
 #[tokio::test]
+async fn waiter_that_meets_a_split_does_not_wait_for_a_silent_node() {
+    let nodes = [(); 3].map(|()| RedisServer::start());
+    let (client, proxies) = instance(&nodes).await;
+    proxies[2].stall();
+    for (key, request) in [("a", client.on("a")), ("b", client.on("b").fencing())] {
+        for (node, rival) in nodes.iter().zip(["one", "other"]) {
+            node.run::<()>(&["SET", key, &format!("{rival}/{}", "0".repeat(32)), "EX", "600"]);
+        }
+
+        let error = request.wait(ANSWERED).acquire().await.unwrap_err();
+
+        assert!(error.is_busy(), "{error}");
+    }
+}
+
+#[tokio::test]
 async fn holder_of_a_bare_majority_refuses_in_one_request_also_with_a_node_down() {
     let nodes = [(); 3].map(|()| RedisServer::start());
     let (client, proxies) = instance(&nodes).await;

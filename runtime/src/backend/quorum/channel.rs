@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::connection::NodeConnection;
 use super::round::{Quorum, Round};
+use super::take::IfRefused;
 use super::{inspect, release, renew, take, token};
 use crate::backend::{
     Acquired, BoxFuture, Channel, Contended, Holder, Issued, Lock, NodeChannel, Released, Renewal,
@@ -64,7 +65,7 @@ impl Channel for QuorumChannel {
     }
 
     fn acquire(&self, lock: &Lock, lease: Duration) -> BoxFuture<StoreResult<Acquired>> {
-        take::acquire(self.round(), lock.clone(), lease)
+        take::acquire(self.round(), lock.clone(), lease, IfRefused::Leaves)
     }
 
     fn contend(
@@ -81,9 +82,25 @@ impl Channel for QuorumChannel {
 
     fn issue_token(&self, lock: &Lock, take: Option<Duration>) -> BoxFuture<StoreResult<Issued>> {
         match take {
-            Some(lease) => take::with_token(self.round(), lock.clone(), lease),
+            Some(lease) => take::with_token(self.round(), lock.clone(), lease, IfRefused::Leaves),
             None => token::issue(self.round(), lock.clone()),
         }
+    }
+
+    fn acquire_before_wait(
+        &self,
+        lock: &Lock,
+        lease: Duration,
+    ) -> BoxFuture<StoreResult<Acquired>> {
+        take::acquire(self.round(), lock.clone(), lease, IfRefused::Waits)
+    }
+
+    fn issue_token_before_wait(
+        &self,
+        lock: &Lock,
+        lease: Duration,
+    ) -> BoxFuture<StoreResult<Issued>> {
+        take::with_token(self.round(), lock.clone(), lease, IfRefused::Waits)
     }
 
     fn renew(&self, batch: &[Renewal]) -> BoxFuture<StoreResult<Vec<Renewed>>> {

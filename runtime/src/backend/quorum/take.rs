@@ -18,18 +18,28 @@ use crate::backend::{
 };
 use crate::util::backoff::{self, Chance};
 
+/// What the caller does after a lost round.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum IfRefused {
+    /// It leaves the work to the holder, so it must know whether there is one.
+    Leaves,
+    /// It asks again, so a slow node need not delay it.
+    Waits,
+}
+
 /// Tries the lock once; leaves no trace if it is not ours.
 pub(super) fn acquire(
     round: Round,
     lock: Lock,
     lease: Duration,
+    caller: IfRefused,
 ) -> BoxFuture<StoreResult<Acquired>> {
     return_early(move |mut decide| async move {
         let mut taking = Taking::begin(&round, &lock, lease, TakeRequest::Acquire);
         let outcome = match taking.verdict().await {
             Verdict::Granted => Ok(Acquired::Granted),
             Verdict::Mine => Ok(Acquired::HeldBy(lock.owner)),
-            Verdict::HeldBy { .. } => taking.lose().await.map(Acquired::HeldBy),
+            Verdict::HeldBy { .. } => taking.lose(caller).await.map(Acquired::HeldBy),
             Verdict::Failed(kind) => {
                 taking.give_up();
                 Err(taking.failures.error(kind))
@@ -81,6 +91,7 @@ pub(super) fn with_token(
     round: Round,
     lock: Lock,
     lease: Duration,
+    caller: IfRefused,
 ) -> BoxFuture<StoreResult<Issued>> {
     return_early(move |mut decide: Decide<Issued>| async move {
         let mut taking = Taking::begin(&round, &lock, lease, TakeRequest::IssueToken);
@@ -89,7 +100,7 @@ pub(super) fn with_token(
                 Some(token) => raise_counters(&round, &taking.ballot.lock, token).await,
                 None => Ok(Issued::Gone),
             },
-            Verdict::HeldBy { .. } => taking.lose().await.map(Issued::HeldBy),
+            Verdict::HeldBy { .. } => taking.lose(caller).await.map(Issued::HeldBy),
             Verdict::Failed(kind) => {
                 taking.give_up();
                 Err(taking.failures.error(kind))
@@ -221,8 +232,9 @@ impl Taking {
 
     /// Gives up a lost round, and returns the holder. Fails if nobody has a majority: each of those
     /// who have split the nodes would otherwise leave the work to another.
-    async fn lose(&mut self) -> StoreResult<Arc<str>> {
-        while self.votes.is_split().is_none()
+    async fn lose(&mut self, caller: IfRefused) -> StoreResult<Arc<str>> {
+        while caller == IfRefused::Leaves
+            && self.votes.is_split().is_none()
             && let Some((node, ended)) = self.requests.next().await
         {
             self.count(node, ended);
