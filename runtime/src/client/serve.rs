@@ -6,7 +6,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use futures_util::future::{Shared, join, maybe_done};
+use futures_util::future::{FusedFuture, Shared, join, maybe_done};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
@@ -67,7 +67,8 @@ impl LockClient {
         let (close, closing) = oneshot::channel();
         let server = server(Closing(closing.shared())).into_future();
         // `Debug`, as a `?` in `main` prints it: tonic's `Display` leaves out the cause.
-        let server = server.map(|end| end.err().map(|it| format!("the server failed: {it:?}")));
+        // With `FutureExt::map`, the call could not be spawned if `E` is a `Box<dyn Error>`.
+        let server = async { server.await.err().map(|it| format!("the server failed: {it:?}")) };
         let mut server = pin!(maybe_done(server));
         tokio::select! {
             biased;
@@ -128,6 +129,10 @@ impl Future for Closing {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
+        // A `Shared` that has completed panics at the next poll, and so do its clones.
+        if self.0.is_terminated() {
+            return Poll::Ready(());
+        }
         // The drop of the sender is the signal.
         self.0.poll_unpin(cx).map(drop)
     }

@@ -241,6 +241,25 @@ async fn failure_of_the_server_is_returned_after_the_shutdown() {
     call.await.unwrap().unwrap();
 }
 
+#[tokio::test(start_paused = true)]
+async fn closing_and_its_clones_stay_complete() {
+    let server = async |mut closing: Closing| {
+        (&mut closing).await;
+        closing.clone().await;
+        idle(closing).await
+    };
+
+    assert_eq!(stop(&LockClient::in_memory(), server).await, (0, Ok(())));
+}
+
+#[tokio::test(start_paused = true)]
+async fn server_with_a_boxed_error_can_be_spawned() {
+    let server = |closing| async { idle(closing).await.map_err(axum::BoxError::from) };
+    let serving = async move { LockClient::in_memory().serve(async {}, GRACE, server).await };
+
+    tokio::spawn(serving).await.unwrap().unwrap();
+}
+
 /// Serves with a signal that has come. Returns the seconds that it took, and the outcome.
 async fn stop(
     client: &LockClient,
