@@ -58,6 +58,12 @@ pub(super) async fn check(
         let connection = own.as_mut().unwrap_or(connection);
         missing.extend(refusal(&attempt(connection, command, &key).await, right));
     }
+    // Where `EVAL` is renamed, scripts can only be loaded.
+    let in_full = attempt(connection, "EVAL return(1) 0", &key).await;
+    if in_full.is_err_and(|error| error.to_string().contains("unknown command")) {
+        let loaded = attempt(connection, "SCRIPT LOAD return(1)", &key).await;
+        missing.extend(refusal(&loaded, "+script|load"));
+    }
     missing.sort_unstable();
     missing.dedup();
     if !missing.is_empty() {

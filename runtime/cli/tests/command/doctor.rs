@@ -122,6 +122,14 @@ fn rights_that_locks_do_without_are_optional() {
 }
 
 #[test]
+fn right_to_load_scripts_is_needed_without_eval() {
+    let server = RedisServer::with_arguments(&["--rename-command", "EVAL", ""]);
+    server.run::<()>(&["ACL", "SETUSER", "app", "on", ">pw", "~*", "&*", "+@all", "-script"]);
+    let (said, _) = examine(&Place::shared(), &format!("redis://app:pw@{}/", server.address()));
+    assert!(said.contains("missing: +script|load"), "{said}");
+}
+
+#[test]
 fn lock_that_is_granted_twice_is_wrong() {
     let (said, _) = examine(&Place::shared(), "memory:");
     assert!(said.contains("WRONG  locks") && said.contains("two clients"), "{said}");
