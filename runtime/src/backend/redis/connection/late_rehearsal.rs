@@ -3,6 +3,7 @@
 use futures_util::FutureExt;
 use futures_util::future::{Shared, WeakShared};
 use redis::Pipeline;
+use tokio::runtime::Handle;
 
 use super::Connection;
 use super::rehearsal::{self, Verdict};
@@ -35,7 +36,9 @@ impl Connection {
         let running = async move { this.admit().await }.boxed().shared();
         *latest = running.downgrade();
         drop(latest);
-        task::spawn(running.clone().map(drop));
+        if Handle::try_current().is_ok() {
+            task::spawn(running.clone().map(drop));
+        }
         running
     }
 
