@@ -107,7 +107,8 @@ impl Reader<'_> {
                 && !SWITCHES.contains(&name)
                 && !name.starts_with("sentin")
         };
-        let meant = self.untaken(is_detail).into_iter().find(|(_, value)| !OFF.contains(&&**value));
+        let meant =
+            self.untaken(is_detail).into_iter().find(|(name, value)| !turns_off(name, value));
         if let Some((name, _)) = meant.filter(|_| !has_tls && !is_declined) {
             // A name that may be a piece of a password is not listed.
             let name = if self.url.ignored().contains(&name) { &name } else { "a parameter" };
@@ -183,6 +184,13 @@ pub(super) fn info(address: ConnectionAddr, settings: RedisConnectionInfo) -> Co
     let keepalive = TcpKeepalive::new().with_time(KEEPALIVE);
     let tcp = info.tcp_settings().clone().set_nodelay(true).set_keepalive(keepalive);
     info.set_redis_settings(settings).set_tcp_settings(tcp)
+}
+
+/// Whether a parameter about TLS says no, as `requireSSL=false` and `disableTLS=true` do.
+fn turns_off(name: &str, value: &str) -> bool {
+    let name = name.to_ascii_lowercase().replace(['-', '_'], "");
+    let is_negative = ["disablessl", "disabletls", "nossl", "notls"].contains(&&*name);
+    OFF.contains(&value) || is_negative && ON.contains(&value)
 }
 
 pub(super) const PORT: u16 = 6379;

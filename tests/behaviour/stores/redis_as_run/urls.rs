@@ -77,7 +77,7 @@ fn wish_for_tls_under_any_name_is_refused_on_a_plain_line() {
         "redis-cluster://a,b",
         "redis-sentinel://a,b/orders",
     ] {
-        for name in ["requireSSL", "enableTLS", "useTls"] {
+        for name in ["requireSSL", "enableTLS", "useTls", "startTLS", "disableTlsVerification"] {
             let text = fault_in(&format!("{start}?{name}=true"));
             assert!(text.contains(name) && text.contains("rediss://"), "{text}");
             assert!(!text.contains("sesame"), "{text}");
@@ -88,6 +88,8 @@ fn wish_for_tls_under_any_name_is_refused_on_a_plain_line() {
         "redis://h?enableTLS=true&ssl=true",
         "redis://h?enableTLS=true&ssl=false",
         "redis://h?requireSSL=false",
+        "redis://h?disableTLS=true",
+        "redis://h?no_ssl=1",
         "redis-sentinel://h/orders?sentinel_tls=yes",
     ] {
         LockClient::builder().url(url).build().expect(url);
