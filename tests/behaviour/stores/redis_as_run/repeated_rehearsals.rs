@@ -86,6 +86,19 @@ async fn routing_errors_in_several_rehearsals_are_outwaited() {
     }
 }
 
+/// The second owner then gets the key, though nothing was reordered.
+#[tokio::test]
+async fn errors_for_the_first_owner_refuse_no_server() {
+    let server = RedisServer::start();
+    let proxy = Imitation::of_requests(server.address(), |words| {
+        (words[0] == "SET" && words[2] == "first").then(|| "-ERR something unheard of".to_owned())
+    });
+
+    let locks = patient(proxy.url()).wait(LONG).connect().await.unwrap();
+
+    locks.on("stock").acquire().await.unwrap().release().await.unwrap();
+}
+
 /// As twemproxy does, if the second owner's connection to the server is the faster one.
 #[tokio::test]
 async fn proxy_that_lets_the_second_owner_overtake_is_refused() {

@@ -141,7 +141,7 @@ fn trust_in(replies: &[Value]) -> Result<Option<Trust>, String> {
     let has_moved = errors.any(|it| error::redirect(&it).is_some() || error::is_split(&it));
     if !is_reached || has_moved {
         Ok(None)
-    } else if names(first, SECOND) {
+    } else if names(first, SECOND) && before.iter().all(|it| error::in_reply(it).is_none()) {
         Err("served a later request first".to_owned())
     } else if !is_taken {
         Ok(None)
