@@ -19,7 +19,7 @@ pub(crate) struct StoreError {
     /// Whether the connection had ended before the request, which so says nothing about the server.
     pub(crate) is_inconclusive: bool,
     /// Whether the server has refused the user or the password.
-    pub(super) is_about_login: bool,
+    pub(crate) is_about_login: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -70,7 +70,7 @@ impl StoreError {
 
     /// The server says that it is read-only, loading or full, for example.
     #[allow(dead_code, reason = "for the stores that have servers")]
-    pub(super) fn declined(message: impl Into<Arc<str>>) -> Self {
+    pub(crate) fn declined(message: impl Into<Arc<str>>) -> Self {
         Self { cause: Cause::Server, ..Self::unavailable(message) }
     }
 
@@ -97,7 +97,7 @@ impl StoreError {
 
     /// The error for servers that have all failed. It is permanent only if it is so on each.
     #[cfg(any(feature = "etcd", feature = "postgres", feature = "zookeeper"))]
-    pub(super) fn of_all(failures: &[Self]) -> Self {
+    pub(crate) fn of_all(failures: &[Self]) -> Self {
         let may_pass = failures.iter().any(|failure| failure.kind == StoreErrorKind::Unavailable);
         let kind = if may_pass { StoreErrorKind::Unavailable } else { StoreErrorKind::Permanent };
         let texts: Vec<_> = failures.iter().map(|failure| &*failure.message).collect();
@@ -108,7 +108,7 @@ impl StoreError {
     }
 
     #[allow(dead_code, reason = "for the stores that have accounts")]
-    pub(super) fn about_login(self) -> Self {
+    pub(crate) fn about_login(self) -> Self {
         Self { cause: Cause::Request, is_about_login: true, ..self }
     }
 
@@ -128,4 +128,4 @@ impl Error for StoreError {}
 
 /// The advice for missing tables. Both a program and the command print it.
 #[cfg(any(feature = "mysql", feature = "postgres"))]
-pub(super) const MIGRATE: &str = "call LockClient::migrate or run `distlock migrate`";
+pub(crate) const MIGRATE: &str = "call LockClient::migrate or run `distlock migrate`";
