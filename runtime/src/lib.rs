@@ -84,9 +84,9 @@ pub mod jobs {
 ///
 /// Start from [`LockClient::builder`]. [The manual](guide::options) lists the defaults.
 pub mod settings {
-    pub use crate::backend::credentials::Credentials;
     #[cfg(feature = "redis")]
     pub use crate::backend::redis::LockFormat;
+    pub use crate::backend::toolkit::credentials::Credentials;
     pub use crate::client::{ClientSettings, LockClientBuilder, QuorumNode};
     pub use crate::options::{LockOptions, OnLost, Release};
 }

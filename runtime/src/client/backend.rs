@@ -6,8 +6,6 @@ use std::time::Duration;
 use super::quorum;
 use super::store::{LONGEST_TIMEOUT, Store, StoreSettings, is_redis};
 use crate::backend::Backend;
-#[cfg(feature = "rustls")]
-use crate::backend::certificates;
 #[cfg(feature = "etcd")]
 use crate::backend::etcd::{EtcdBackend, EtcdConfig};
 #[cfg(all(feature = "file", target_os = "linux"))]
@@ -24,10 +22,12 @@ use crate::backend::redis::{ClusterBackend, ClusterConfig};
 use crate::backend::redis::{
     LeaveFreeBackend, LockFormat, RedisBackend, RedisConfig, RedissonBackend, ReplicatedBackend,
 };
+#[cfg(feature = "rustls")]
+use crate::backend::toolkit::certificates;
 #[cfg(any(feature = "etcd", feature = "zookeeper"))]
-use crate::backend::servers::Servers;
-use crate::backend::sign_in::SignIn;
-use crate::backend::url::StoreUrl;
+use crate::backend::toolkit::servers::Servers;
+use crate::backend::toolkit::sign_in::SignIn;
+use crate::backend::toolkit::url::StoreUrl;
 #[cfg(feature = "zookeeper")]
 use crate::backend::zookeeper::{ZookeeperBackend, ZookeeperConfig};
 use crate::error::LockError;

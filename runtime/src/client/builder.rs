@@ -10,12 +10,12 @@ use super::quorum::QuorumNode;
 use super::store::{LONGEST_TIMEOUT, Store, StoreSettings};
 use super::{Handle, LockClient};
 use crate::backend::Backend;
-use crate::backend::credentials::Credentials;
 use crate::backend::memory::{MemoryBackend, MemoryStore};
 #[cfg(feature = "redis")]
 use crate::backend::redis::LockFormat;
+use crate::backend::toolkit::credentials::Credentials;
 #[cfg(feature = "rustls")]
-use crate::backend::tls::ClientPem;
+use crate::backend::toolkit::tls::ClientPem;
 use crate::driver;
 use crate::error::LockError;
 #[cfg(feature = "metrics")]

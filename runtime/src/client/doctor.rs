@@ -7,7 +7,7 @@ use super::store::StoreSettings;
 #[cfg(feature = "cluster")]
 use crate::backend::redis::ClusterConfig;
 use crate::backend::redis::{ExaminedServer, RedisConfig};
-use crate::backend::url::StoreUrl;
+use crate::backend::toolkit::url::StoreUrl;
 
 /// The servers that hold the locks of a URL that a client has accepted. None if it is not for Redis.
 pub async fn redis_servers(url: &str) -> Result<Vec<ExaminedServer>, String> {

@@ -4,7 +4,7 @@ use std::fmt;
 
 use super::store::Store;
 use crate::backend::memory::MemoryStore;
-use crate::backend::url::StoreUrl;
+use crate::backend::toolkit::url::StoreUrl;
 
 /// One of the independent stores of a [quorum](crate::LockClientBuilder::quorum): a URL, a
 /// [`MemoryStore`], or a client of the crate `redis`.

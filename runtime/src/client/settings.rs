@@ -7,7 +7,7 @@ use super::builder::HAND_OFF;
 #[cfg(feature = "serde")]
 use super::settings_reader as read;
 use super::{LockClient, LockClientBuilder};
-use crate::backend::url::StoreUrl;
+use crate::backend::toolkit::url::StoreUrl;
 use crate::options::{OnLost, Release};
 
 /// The URL and the options of a client, as plain data. With the feature `serde` it implements

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use crate::backend::credentials::AskCredentials;
 use crate::backend::memory::MemoryStore;
 #[cfg(feature = "redis")]
 use crate::backend::redis::LockFormat;
+use crate::backend::toolkit::credentials::AskCredentials;
 #[cfg(feature = "rustls")]
-use crate::backend::tls::Pem;
-use crate::backend::url::StoreUrl;
+use crate::backend::toolkit::tls::Pem;
+use crate::backend::toolkit::url::StoreUrl;
 
 pub(super) enum Store {
     Memory(MemoryStore),

@@ -5,9 +5,9 @@ use std::time::Duration;
 use percent_encoding::percent_decode_str;
 
 use super::names::Names;
-use crate::backend::servers::{Servers, refuse_parameters};
-use crate::backend::sign_in::SignIn;
-use crate::backend::url::{Login, StoreUrl};
+use crate::backend::toolkit::servers::{Servers, refuse_parameters};
+use crate::backend::toolkit::sign_in::SignIn;
+use crate::backend::toolkit::url::{Login, StoreUrl};
 
 /// How to reach the members of a cluster.
 #[derive(Clone, Debug)]

@@ -16,7 +16,7 @@ use self::grants::{Grants, SHORTEST_LEASE};
 use self::listener::Listener;
 use self::members::Members;
 use self::requests::Requests;
-use super::per_runtime::{PerRuntime, current_runtime};
+use super::toolkit::per_runtime::{PerRuntime, current_runtime};
 use super::{Backend, BoxFuture, Capabilities, Channel, Events, StoreError, StoreResult};
 use crate::util::timeout::each_trip_within;
 

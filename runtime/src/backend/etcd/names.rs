@@ -5,7 +5,7 @@
 
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 
-use crate::backend::bytes::prefix_end;
+use crate::backend::toolkit::bytes::prefix_end;
 
 /// Builds the etcd keys under a client's prefix.
 #[derive(Clone, Debug)]

@@ -20,7 +20,7 @@ use super::rpc::messages::{
 };
 use super::status::{explain, is_broken, is_full, is_lease_gone, is_login_lapsed};
 use super::wire::Wire;
-use crate::backend::servers::Server;
+use crate::backend::toolkit::servers::Server;
 use crate::backend::{StoreError, StoreErrorKind, StoreResult};
 use crate::util::timeout::LastReply;
 

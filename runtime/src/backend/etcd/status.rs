@@ -6,7 +6,7 @@ use tonic::{Code, Status};
 
 use crate::backend::StoreError;
 use crate::backend::StoreErrorKind::{Permanent, Unavailable};
-use crate::backend::url::includes_secret;
+use crate::backend::toolkit::url::includes_secret;
 
 /// Whether signing in again would help. etcd forgets tokens after a few minutes and on restart, and
 /// authentication may have been enabled since the client connected.

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use percent_encoding::percent_decode_str;
 
-use crate::backend::url::StoreUrl;
+use crate::backend::toolkit::url::StoreUrl;
 
 /// The folder that a URL names.
 ///

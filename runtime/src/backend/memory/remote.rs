@@ -8,9 +8,9 @@ use futures_util::FutureExt;
 use uuid::Uuid;
 
 use super::{MemoryBackend, MemoryChannel, MemoryStore};
-use crate::backend::per_runtime::PerRuntime;
-use crate::backend::reporter::Reporter;
 use crate::backend::slots::Slots;
+use crate::backend::toolkit::per_runtime::PerRuntime;
+use crate::backend::toolkit::reporter::Reporter;
 use crate::backend::{
     Acquired, AdminChannel, Backend, BoxFuture, Capabilities, Channel, Contended, Events, Holder,
     Issued, ListPage, Lock, Occupancy, Released, Renewal, Renewed, Replaced, StoreError,

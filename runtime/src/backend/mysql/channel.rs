@@ -13,8 +13,8 @@ use super::connection::Connection;
 use super::row::TextRow;
 use super::step::{PAGE, Step, Tables, random};
 use crate::backend::error::MIGRATE;
-use crate::backend::reporter::Reporter;
 use crate::backend::slots::Slots;
+use crate::backend::toolkit::reporter::Reporter;
 use crate::backend::{
     Acquired, AdminChannel, BoxFuture, Channel, Contended, Holder, Issued, ListPage, Lock,
     Occupancy, Released, Renewal, Renewed, Replaced, StoreError, StoreErrorKind, StoreResult,

@@ -9,10 +9,10 @@ use super::abandoned::Abandoned;
 #[cfg(feature = "rustls")]
 use super::tls::Encryption;
 use super::url::{Address, Place};
-use crate::backend::sign_in::SignIn;
+use crate::backend::toolkit::sign_in::SignIn;
 #[cfg(feature = "rustls")]
-use crate::backend::tls::Pem;
-use crate::backend::url::StoreUrl;
+use crate::backend::toolkit::tls::Pem;
+use crate::backend::toolkit::url::StoreUrl;
 
 /// How to reach a database.
 pub(crate) struct MysqlConfig {
@@ -77,7 +77,7 @@ impl MysqlConfig {
     pub(crate) fn from_text(url: &str) -> Result<Self, String> {
         let mut url = StoreUrl::parse(url).ok_or("this is not a URL")?;
         #[cfg(feature = "rustls")]
-        let pem = crate::backend::certificates::of_url(&mut url, Pem::default())?;
+        let pem = crate::backend::toolkit::certificates::of_url(&mut url, Pem::default())?;
         Self::from_url(
             &mut url,
             #[cfg(feature = "rustls")]

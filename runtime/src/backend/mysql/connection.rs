@@ -27,7 +27,7 @@ use super::queue::{Plan, Queue, QueuedStep};
 use super::responder::{Reply, Responder};
 use super::row::TextRow;
 use super::step::{Step, Tables};
-use crate::backend::reporter::Reporter;
+use crate::backend::toolkit::reporter::Reporter;
 use crate::backend::{BoxFuture, Cause, StoreError, StoreResult};
 use crate::util::mutex::Mutex;
 use crate::util::timeout::{MOST_TRIPS, SLICES, each_trip_within, stall};

@@ -13,7 +13,7 @@ pub(super) fn explain(error: &Error, config: &MysqlConfig) -> StoreError {
         Error::Io(IoError::Io(error)) => {
             #[cfg(feature = "rustls")]
             if let Some(error) =
-                crate::backend::tls::explain(error, &format!("the database at {name}"))
+                crate::backend::toolkit::tls::explain(error, &format!("the database at {name}"))
             {
                 return error;
             }
@@ -21,7 +21,7 @@ pub(super) fn explain(error: &Error, config: &MysqlConfig) -> StoreError {
         }
         // The driver parses the client's certificate. The server's fails in the handshake, above.
         #[cfg(feature = "rustls")]
-        Error::Io(IoError::Tls(error)) if crate::backend::tls::is_version_1(error) => {
+        Error::Io(IoError::Tls(error)) if crate::backend::toolkit::tls::is_version_1(error) => {
             StoreError::permanent(
                 "the client certificate is of X.509 version 1, which the MySQL driver cannot send: \
                  issue it again with openssl x509 -req -extfile <file>, where the file has the \

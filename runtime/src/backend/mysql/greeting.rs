@@ -12,9 +12,9 @@ use super::config::MysqlConfig;
 use super::error::{explain, is_no_table, not_primary};
 use super::row::query;
 use super::step::{Now, Tables};
-use crate::backend::credentials::Credentials;
-use crate::backend::lookup::lookup;
-use crate::backend::race::first_address;
+use crate::backend::toolkit::credentials::Credentials;
+use crate::backend::toolkit::lookup::lookup;
+use crate::backend::toolkit::race::first_address;
 use crate::backend::{StoreError, StoreResult};
 
 /// A session that is signed in and has its settings.

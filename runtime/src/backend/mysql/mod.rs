@@ -12,8 +12,8 @@ use std::sync::{Arc, Weak};
 use self::channel::MysqlChannel;
 pub(crate) use self::config::MysqlConfig;
 pub use self::examine::MysqlSession;
-use super::per_runtime::{PerRuntime, current_runtime};
-use super::reporter::Reporter;
+use super::toolkit::per_runtime::{PerRuntime, current_runtime};
+use super::toolkit::reporter::Reporter;
 use super::{Backend, BoxFuture, Capabilities, Channel, Events, StoreResult};
 
 mod abandoned;

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use uuid::Uuid;
 
-use crate::backend::bytes::{hex_literal, prefix_end};
+use crate::backend::toolkit::bytes::{hex_literal, prefix_end};
 use crate::backend::{Lock, Renewal};
 
 /// Statements that are sent together.

@@ -5,8 +5,8 @@ use tokio_rustls::rustls::RootCertStore;
 use tokio_rustls::rustls::crypto::CryptoProvider;
 
 use super::url::TlsRequest;
-use crate::backend::certificates::{read_client, read_pem};
-use crate::backend::tls::{AskClientCert, ClientPem, Pem, Tls, ask_client, provider};
+use crate::backend::toolkit::certificates::{read_client, read_pem};
+use crate::backend::toolkit::tls::{AskClientCert, ClientPem, Pem, Tls, ask_client, provider};
 use crate::backend::{StoreError, StoreResult};
 
 /// The settings of all encrypted connections of a client.

@@ -2,7 +2,7 @@
 
 use percent_encoding::percent_decode_str;
 
-use crate::backend::url::{Host, Login, StoreUrl};
+use crate::backend::toolkit::url::{Host, Login, StoreUrl};
 
 /// What a URL says.
 pub(super) struct Address {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::call::{Call, Rows, millis, owner, text};
 use super::connection::Connection;
 use super::groups::{COMMITS_IN_FLIGHT, replies_of_batch};
-use crate::backend::batch::{Batched, Batcher};
+use crate::backend::toolkit::batch::{Batched, Batcher};
 use crate::backend::{Acquired, BoxFuture, Issued, Lock, StoreResult};
 
 /// An attempt to acquire a lock for a lease.

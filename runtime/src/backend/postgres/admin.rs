@@ -8,7 +8,7 @@ use tokio_postgres::SimpleQueryRow;
 use super::call::{Call, Rows, duration, millis, number, owner, text};
 use super::channel::PostgresChannel;
 use super::messages::decode_key;
-use crate::backend::bytes::prefix_end;
+use crate::backend::toolkit::bytes::prefix_end;
 use crate::backend::{
     AdminChannel, BoxFuture, Holder, ListPage, Lock, Occupancy, Replaced, StoreResult,
 };

@@ -13,7 +13,7 @@ use percent_encoding::{
 use tokio_postgres::{SimpleQueryMessage, SimpleQueryRow};
 
 use crate::backend::Lock;
-use crate::backend::bytes::hex_literal;
+use crate::backend::toolkit::bytes::hex_literal;
 
 /// A call of one function, with its arguments so far.
 #[derive(Debug)]

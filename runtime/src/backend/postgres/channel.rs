@@ -8,8 +8,8 @@ use super::call::{Call, duration, millis, number, owner, text};
 use super::connection::Connection;
 use super::groups::{self, COMMITS_IN_FLIGHT, GroupBatches, contended};
 use super::renewals::{self, lease_millis, renewed};
-use crate::backend::batch::{Batcher, LARGEST_BATCH};
 use crate::backend::slots::Slots;
+use crate::backend::toolkit::batch::{Batcher, LARGEST_BATCH};
 use crate::backend::{
     Acquired, AdminChannel, BoxFuture, Channel, Contended, Holder, Issued, Lock, Released, Renewal,
     Renewed, StoreError, StoreResult,

@@ -6,10 +6,10 @@ use std::time::Duration;
 use tokio_postgres::Config;
 
 use super::encryption::Encryption;
-use crate::backend::credentials::Credentials;
-use crate::backend::sign_in::SignIn;
+use crate::backend::toolkit::credentials::Credentials;
+use crate::backend::toolkit::sign_in::SignIn;
 #[cfg(feature = "rustls")]
-use crate::backend::tls::Tls;
+use crate::backend::toolkit::tls::Tls;
 
 /// How to reach a database.
 #[derive(Clone)]

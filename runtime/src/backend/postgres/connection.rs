@@ -24,7 +24,7 @@ use super::greeting::{Reader, mute_if_queries_are_logged};
 use super::settings::{self, ReadOnlyDefault, timeout_millis};
 use super::shared::Shared;
 use super::{dial, messages};
-use crate::backend::reporter::Reporter;
+use crate::backend::toolkit::reporter::Reporter;
 use crate::backend::{BoxFuture, StoreError, StoreResult};
 use crate::util::clock::{Clock, Timestamp};
 use crate::util::timeout::{LastReply, until_silent};

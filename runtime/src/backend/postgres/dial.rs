@@ -13,8 +13,8 @@ use super::config::{PostgresConfig, Server};
 use super::encryption::FORGOES_TLS;
 use super::greeting::{Link, Scope, greet};
 use super::shared::Shared;
-use crate::backend::lookup::lookup;
-use crate::backend::race::race;
+use crate::backend::toolkit::lookup::lookup;
+use crate::backend::toolkit::race::race;
 use crate::backend::{StoreError, StoreErrorKind, StoreResult};
 use crate::util::timeout::each_trip_within;
 

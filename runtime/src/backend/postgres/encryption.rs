@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use tokio_postgres::Config;
 use tokio_postgres::config::{ChannelBinding, SslMode, SslNegotiation};
 
-use crate::backend::url::StoreUrl;
+use crate::backend::toolkit::url::StoreUrl;
 
 #[derive(Clone)]
 #[cfg_attr(not(feature = "rustls"), expect(dead_code))]

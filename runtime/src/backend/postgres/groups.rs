@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::call::{Call, Rows, by_position, duration, millis, number, owner, text};
 use super::connection::Connection;
-use crate::backend::batch::{Batched, Batcher, Link, fail_all};
+use crate::backend::toolkit::batch::{Batched, Batcher, Link, fail_all};
 use crate::backend::{BoxFuture, Contended, Lock, Released, StoreErrorKind, StoreResult};
 
 /// The pending batches of one connection.

@@ -15,8 +15,8 @@ pub(crate) use self::config::PostgresConfig;
 use self::connection::Connection;
 pub use self::probe::PostgresProbe;
 use self::shared::Shared;
-use super::per_runtime::{PerRuntime, current_runtime};
-use super::reporter::Reporter;
+use super::toolkit::per_runtime::{PerRuntime, current_runtime};
+use super::toolkit::reporter::Reporter;
 use super::{Backend, BoxFuture, Capabilities, Channel, Events, StoreResult, StoreWarning};
 
 mod acquires;

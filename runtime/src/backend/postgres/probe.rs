@@ -13,8 +13,8 @@ use super::error::explain_sign_in;
 use super::greeting::sign_in;
 use super::migrate::VERSION;
 #[cfg(feature = "rustls")]
-use crate::backend::tls::Pem;
-use crate::backend::url::StoreUrl;
+use crate::backend::toolkit::tls::Pem;
+use crate::backend::toolkit::url::StoreUrl;
 
 /// A server of a URL.
 pub struct PostgresProbe {
@@ -31,7 +31,7 @@ impl PostgresProbe {
     pub fn all(url: &str) -> Result<Vec<Self>, String> {
         let mut url = StoreUrl::parse(url).ok_or("this is not a URL")?;
         #[cfg(feature = "rustls")]
-        let pem = crate::backend::certificates::of_url(&mut url, Pem::default())?;
+        let pem = crate::backend::toolkit::certificates::of_url(&mut url, Pem::default())?;
         let config = PostgresConfig::from_url(&mut url)?;
         #[cfg(feature = "rustls")]
         let config = config.secured(&pem)?;

@@ -15,8 +15,8 @@ use tokio_postgres::tls::{ChannelBinding, MakeTlsConnect, TlsConnect, TlsStream}
 use super::binding::end_point;
 use super::config::{PostgresConfig, Server};
 use super::encryption::Encryption;
-use crate::backend::certificates::{read_client, read_pem};
-use crate::backend::tls::{self, Pem, Tls};
+use crate::backend::toolkit::certificates::{read_client, read_pem};
+use crate::backend::toolkit::tls::{self, Pem, Tls};
 use crate::backend::{BoxFuture, StoreError};
 
 /// Encrypts connections with the settings of a client, if it has any.

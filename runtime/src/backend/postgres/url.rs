@@ -9,8 +9,8 @@ use tokio_postgres::Config;
 
 use super::config::{PostgresConfig, Server};
 use super::encryption::Encryption;
-use crate::backend::sign_in::SignIn;
-use crate::backend::url::{Host, StoreUrl};
+use crate::backend::toolkit::sign_in::SignIn;
+use crate::backend::toolkit::url::{Host, StoreUrl};
 
 impl PostgresConfig {
     /// Reads `postgres://[user[:password]@]host[:port][,host[:port]...][/database][?parameters]`.

@@ -20,8 +20,8 @@ use super::list;
 use super::re_release;
 use super::server::{Fact, Server};
 use super::token;
-use crate::backend::batch::Batcher;
 use crate::backend::roll_call::{Line, RollCall, RollCallChannel, Traffic};
+use crate::backend::toolkit::batch::Batcher;
 use crate::backend::{
     Acquired, AdminChannel, BoxFuture, Channel, Contended, Freed, Holder, Issued, ListPage, Lock,
     NodeChannel, Occupancy, PrimaryChannel, Released, Renewal, Renewed, Replaced, StoreError,

@@ -10,10 +10,10 @@ use super::connection::tls::Encryption;
 use super::endpoint::Endpoint;
 use super::format::LockFormat;
 use super::url::{DOUBTFUL, PORT, Reader, address, info};
-use crate::backend::sign_in::SignIn;
+use crate::backend::toolkit::sign_in::SignIn;
 #[cfg(feature = "rustls")]
-use crate::backend::tls::{Pem, Tls};
-use crate::backend::url::StoreUrl;
+use crate::backend::toolkit::tls::{Pem, Tls};
+use crate::backend::toolkit::url::StoreUrl;
 #[cfg(any(feature = "rustls", test))]
 use crate::backend::{StoreError, StoreResult};
 

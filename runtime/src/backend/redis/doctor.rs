@@ -12,7 +12,7 @@ use super::connection::failure::explain;
 use super::connection::open::open;
 use super::found::FoundServer;
 use super::server::{Server, Trust};
-use crate::backend::reporter::Reporter;
+use crate::backend::toolkit::reporter::Reporter;
 use crate::util::timeout::each_trip_within;
 
 /// A server, with the login and the certificates that a client would use for it.

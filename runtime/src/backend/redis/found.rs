@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use redis::ConnectionInfo;
 
-use crate::backend::credentials::Credentials;
+use crate::backend::toolkit::credentials::Credentials;
 
 #[derive(Clone, Debug)]
 pub(crate) struct FoundServer {

@@ -19,7 +19,7 @@ use self::channel::RedisChannel;
 use self::listener::Listener;
 use self::server::Server;
 use super::{Backend, BoxFuture, Capabilities, Channel, Events, StoreResult, StoreWarning};
-use crate::backend::per_runtime::{PerRuntime, current_runtime};
+use crate::backend::toolkit::per_runtime::{PerRuntime, current_runtime};
 
 mod batch;
 mod channel;

@@ -6,8 +6,8 @@ use super::channel::RedisChannel;
 use super::connection::state::{ConnectionState, Owner};
 use super::server::Server;
 use crate::backend::StoreResult;
-use crate::backend::per_runtime::PerRuntime;
-use crate::backend::reporter::Reporter;
+use crate::backend::toolkit::per_runtime::PerRuntime;
+use crate::backend::toolkit::reporter::Reporter;
 
 impl PerRuntime<RedisChannel> {
     /// The channel of the calling runtime to `server`, opened if need be.

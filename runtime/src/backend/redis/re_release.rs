@@ -8,7 +8,7 @@ use super::command::request::Request;
 use super::connection::Connection;
 use super::format::LockFormat;
 use super::redisson::names::channel_of;
-use crate::backend::batch::LARGEST_BATCH;
+use crate::backend::toolkit::batch::LARGEST_BATCH;
 use crate::backend::{Lock, Released, StoreError, StoreResult};
 
 /// Records a release made on `connection`. Fails if its server had been replaced by then.

@@ -8,8 +8,8 @@ use super::command::fence::FenceKey;
 use super::command::reply;
 use super::command::request::Request;
 use super::connection::Connection;
-use crate::backend::batch::Batcher;
 use crate::backend::redis::server::Fact;
+use crate::backend::toolkit::batch::Batcher;
 use crate::backend::{Issued, Lock, StoreErrorKind, StoreResult};
 
 /// Takes a free lock and issues its token. What the transaction leaves undone is done by a script.

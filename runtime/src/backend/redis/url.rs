@@ -9,7 +9,7 @@ use std::time::Duration;
 use redis::io::tcp::socket2::TcpKeepalive;
 use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo, RedisConnectionInfo};
 
-use crate::backend::url::{Host, StoreUrl};
+use crate::backend::toolkit::url::{Host, StoreUrl};
 
 /// Reads the parts of one URL. Its errors are whole messages.
 pub(super) struct Reader<'a> {

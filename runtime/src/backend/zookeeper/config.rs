@@ -6,8 +6,8 @@ use std::time::Duration;
 use percent_encoding::percent_decode_str;
 use zookeeper_client::Acls;
 
-use crate::backend::servers::{Servers, refuse_parameters};
-use crate::backend::url::{StoreUrl, includes_secret};
+use crate::backend::toolkit::servers::{Servers, refuse_parameters};
+use crate::backend::toolkit::url::{StoreUrl, includes_secret};
 
 /// How to reach the servers, and where the locks are.
 #[derive(Clone)]

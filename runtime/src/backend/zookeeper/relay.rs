@@ -19,7 +19,7 @@ use uuid::Uuid;
 use zookeeper_client::Connector;
 
 use super::config::ZookeeperConfig;
-use crate::backend::servers::{Server, Stream};
+use crate::backend::toolkit::servers::{Server, Stream};
 use crate::backend::{StoreError, StoreResult};
 use crate::util::mutex::Mutex;
 

@@ -16,7 +16,7 @@ use zookeeper_client::{Client, SessionState};
 use super::config::ZookeeperConfig;
 use super::connect::connect;
 use super::nodes::Nodes;
-use crate::backend::reporter::Reporter;
+use crate::backend::toolkit::reporter::Reporter;
 use crate::backend::{StoreError, StoreResult};
 use crate::util::attempt::{Attempt, Report};
 use crate::util::mutex::Mutex;

@@ -11,7 +11,7 @@ use super::call::owner;
 use super::{PostgresBackend, PostgresConfig, migrate};
 use crate::backend::Backend;
 use crate::backend::contract::{CLAIM, Contender, TestStore};
-use crate::backend::url::StoreUrl;
+use crate::backend::toolkit::url::StoreUrl;
 
 mod groups;
 mod locked_rows;

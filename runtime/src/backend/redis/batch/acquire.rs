@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use redis::{Pipeline, RedisError, Value};
 
-use crate::backend::batch::{Batched, fail_all};
 use crate::backend::redis::command::request::{AcquireMode, Request};
 use crate::backend::redis::command::role::Role;
 use crate::backend::redis::command::{error, reply};
 use crate::backend::redis::connection::Connection;
 use crate::backend::redis::server::Trust;
+use crate::backend::toolkit::batch::{Batched, fail_all};
 use crate::backend::{Acquired, Lock, StoreError, StoreResult};
 
 /// One owner's attempt to acquire a free lock.

@@ -10,12 +10,12 @@ use std::time::Duration;
 use redis::{Pipeline, Value};
 
 use super::acquire::{read_set, set_failed};
-use crate::backend::batch::{Batched, fail_all};
 use crate::backend::redis::command::fence::{self, CounterReply, FenceKey};
 use crate::backend::redis::command::request::Request;
 use crate::backend::redis::command::role::Role;
 use crate::backend::redis::command::{error, reply};
 use crate::backend::redis::connection::Connection;
+use crate::backend::toolkit::batch::{Batched, fail_all};
 use crate::backend::{Acquired, Issued, Lock, StoreError, StoreErrorKind, StoreResult};
 
 /// One owner's attempt to acquire a free lock, and to get a token for it.

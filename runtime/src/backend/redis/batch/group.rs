@@ -9,11 +9,11 @@ use std::time::Duration;
 use redis::Value;
 
 use super::scripted;
-use crate::backend::batch::{Batched, Batcher, fail_all};
 use crate::backend::redis::command::group::{Admission, GroupStep};
 use crate::backend::redis::command::reply;
 use crate::backend::redis::command::request::{AcquireMode, Request};
 use crate::backend::redis::connection::Connection;
+use crate::backend::toolkit::batch::{Batched, Batcher, fail_all};
 use crate::backend::{Acquired, Lock, Released, Renewal, Renewed, StoreResult};
 use crate::options::LockKind;
 use crate::util::instance::is_owner;

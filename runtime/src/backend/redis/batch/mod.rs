@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::connection::Connection;
 use crate::backend::StoreResult;
-use crate::backend::batch::{Batcher, Link};
+use crate::backend::toolkit::batch::{Batcher, Link};
 
 pub(crate) mod acquire;
 pub(crate) mod fenced_acquire;

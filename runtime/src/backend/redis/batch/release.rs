@@ -7,12 +7,12 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::scripted;
-use crate::backend::batch::{Batched, fail_all};
 use crate::backend::redis::command::group::Admission;
 use crate::backend::redis::command::reply;
 use crate::backend::redis::command::request::{Declared, Request};
 use crate::backend::redis::command::role::Role;
 use crate::backend::redis::connection::Connection;
+use crate::backend::toolkit::batch::{Batched, fail_all};
 use crate::backend::{BoxFuture, Freed, Lock, Released, StoreErrorKind, StoreResult};
 
 /// Ends one owner's exclusive hold, even if the caller is cancelled before the batch is sent.

@@ -6,7 +6,7 @@ use super::topology::Address;
 use crate::backend::redis::config::RedisConfig;
 use crate::backend::redis::endpoint::Endpoint;
 use crate::backend::redis::url::{PORT, Reader, address, info};
-use crate::backend::url::StoreUrl;
+use crate::backend::toolkit::url::StoreUrl;
 
 /// How to reach a cluster.
 #[derive(Clone, Debug)]

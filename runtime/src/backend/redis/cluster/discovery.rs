@@ -15,8 +15,8 @@ use tokio::time::sleep;
 
 use super::node_connections::{NodeConnections, Purpose};
 use super::topology::{Address, Layout};
-use crate::backend::per_runtime::{current_runtime, given_up};
 use crate::backend::redis::command::error;
+use crate::backend::toolkit::per_runtime::{current_runtime, given_up};
 use crate::backend::{StoreError, StoreResult};
 use crate::util::attempt::Attempt;
 use crate::util::clock::{Clock, Timestamp};

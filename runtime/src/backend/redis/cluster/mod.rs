@@ -18,8 +18,8 @@ use self::config::ClusterConfig;
 use self::nodes::Nodes;
 use self::per_runtime::{RuntimeNodes, channel_of};
 use self::state::ClusterState;
-use crate::backend::per_runtime::current_runtime;
 use crate::backend::redis::command::slot::slot;
+use crate::backend::toolkit::per_runtime::current_runtime;
 use crate::backend::{
     Backend, BoxFuture, Capabilities, Channel, Events, StoreError, StoreResult, StoreWarning,
 };

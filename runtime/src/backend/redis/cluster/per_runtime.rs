@@ -9,9 +9,9 @@ use super::channel::ClusterChannel;
 use super::nodes::Nodes;
 use super::redisson::InCluster;
 use super::state::ClusterState;
-use crate::backend::per_runtime::current_runtime;
 use crate::backend::redis::format::LockFormat;
 use crate::backend::redis::redisson::channel::RedissonChannel;
+use crate::backend::toolkit::per_runtime::current_runtime;
 use crate::backend::{Channel, StoreResult};
 use crate::util::mutex::Mutex;
 

@@ -6,11 +6,11 @@ use std::sync::{Arc, Weak};
 
 use super::config::ClusterConfig;
 use super::topology::{Address, Layout, Topology};
-use crate::backend::race::first_node;
 use crate::backend::redis::format::LockFormat;
 use crate::backend::redis::redisson::contenders::Contenders;
 use crate::backend::redis::server::Server;
-use crate::backend::reporter::Reporter;
+use crate::backend::toolkit::race::first_node;
+use crate::backend::toolkit::reporter::Reporter;
 use crate::backend::{Events, StoreResult, StoreWarning};
 use crate::util::mutex::Mutex;
 

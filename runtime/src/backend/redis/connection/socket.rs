@@ -19,7 +19,7 @@ use tokio::net::UnixStream;
 
 #[cfg(feature = "rustls")]
 use super::tls::Encryption;
-use crate::backend::lookup::lookup;
+use crate::backend::toolkit::lookup::lookup;
 use crate::util::timeout::LastReply;
 
 /// Opens sockets, in clear or encrypted.

@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 
 use crate::backend::StoreError;
-use crate::backend::tls::{self, Tls};
+use crate::backend::toolkit::tls::{self, Tls};
 use crate::util::mutex::Mutex;
 
 /// Encrypts the connections of a client.

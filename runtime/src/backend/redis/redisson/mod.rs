@@ -12,7 +12,7 @@ use super::config::RedisConfig;
 use super::format::LockFormat;
 use super::listener::Listener;
 use super::server::Server;
-use crate::backend::per_runtime::{PerRuntime, current_runtime};
+use crate::backend::toolkit::per_runtime::{PerRuntime, current_runtime};
 use crate::backend::{
     Backend, BoxFuture, Capabilities, Channel, Events, StoreResult, StoreWarning,
 };

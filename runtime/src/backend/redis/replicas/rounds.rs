@@ -11,8 +11,8 @@ use std::time::Duration;
 use tokio::runtime::{self, Handle};
 use tokio::sync::oneshot;
 
-use crate::backend::per_runtime::current_runtime;
 use crate::backend::redis::batch::parts::{is_unanswered, renew_parts, split};
+use crate::backend::toolkit::per_runtime::current_runtime;
 use crate::backend::{
     Backend, BoxFuture, Lock, PrimaryChannel, Renewal, Renewed, StoreError, StoreErrorKind,
     StoreResult,

@@ -9,7 +9,7 @@ use redis::{ConnectionAddr, ConnectionInfo};
 
 use crate::backend::redis::found::FoundServer;
 use crate::backend::redis::url::DOUBTFUL;
-use crate::backend::sign_in::SignIn;
+use crate::backend::toolkit::sign_in::SignIn;
 
 /// The sentinels of a service.
 #[derive(Clone)]

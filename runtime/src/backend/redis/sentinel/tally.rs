@@ -179,7 +179,7 @@ mod tests {
     }
 
     fn read(url: &str) -> Sentinels {
-        let mut url = crate::backend::url::StoreUrl::parse(url).unwrap();
+        let mut url = crate::backend::toolkit::url::StoreUrl::parse(url).unwrap();
         crate::backend::redis::sentinel::read_url(&mut url).unwrap()
     }
 }

@@ -5,8 +5,8 @@
 
 use super::service::Sentinels;
 use crate::backend::redis::url::{Reader, address, info, signing_in};
-use crate::backend::sign_in::SignIn;
-use crate::backend::url::StoreUrl;
+use crate::backend::toolkit::sign_in::SignIn;
+use crate::backend::toolkit::url::StoreUrl;
 
 pub(crate) fn read(url: &mut StoreUrl) -> Result<Sentinels, String> {
     let mut reader = Reader { url, form: FORM };

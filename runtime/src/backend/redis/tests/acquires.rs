@@ -6,7 +6,7 @@ use std::task::Poll;
 use futures_util::future::join_all;
 
 use super::*;
-use crate::backend::batch::MANY;
+use crate::backend::toolkit::batch::MANY;
 
 #[tokio::test]
 async fn acquires_of_one_moment_share_a_pipeline() {

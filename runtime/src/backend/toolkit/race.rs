@@ -8,11 +8,11 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::sleep;
 
-use super::{StoreError, StoreErrorKind, StoreResult};
+use crate::backend::{StoreError, StoreErrorKind, StoreResult};
 
 /// Starts the attempts one by one: the next after a failure or after a head start, while earlier
 /// ones go on. `limit` is the connect timeout. A failure that `is_final` ends them all.
-pub(super) async fn race<T, E>(
+pub(crate) async fn race<T, E>(
     attempts: Vec<impl Future<Output = Result<T, E>>>,
     limit: Duration,
     is_final: fn(&E) -> bool,
@@ -38,7 +38,7 @@ pub(super) async fn race<T, E>(
 /// A [`race`] of the addresses of one host. A refused login ends it, since each attempt would count
 /// against the account. Its error is a refusal if there was one: a server often listens on only some
 /// of its addresses.
-pub(super) async fn first_address<T>(
+pub(crate) async fn first_address<T>(
     attempts: Vec<impl Future<Output = StoreResult<T>>>,
     limit: Duration,
 ) -> StoreResult<T> {
@@ -47,7 +47,7 @@ pub(super) async fn first_address<T>(
 
 /// A [`race`] of the nodes of a cluster, each of which has users of its own. A refusal is permanent
 /// only if all nodes refuse, or if it is of the login.
-pub(super) async fn first_node<T>(
+pub(crate) async fn first_node<T>(
     attempts: Vec<impl Future<Output = StoreResult<T>>>,
     limit: Duration,
 ) -> StoreResult<T> {

@@ -5,7 +5,7 @@
 use std::fmt;
 use std::sync::{Arc, OnceLock, Weak};
 
-use super::Events;
+use crate::backend::Events;
 
 /// Passes events on to a client, once that has registered and while it lives.
 #[derive(Clone, Default)]

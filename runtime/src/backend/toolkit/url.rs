@@ -256,7 +256,7 @@ impl fmt::Debug for StoreUrl {
 }
 
 impl Host {
-    pub(super) fn parse(text: &str, default_port: u16) -> Result<Self, String> {
+    pub(crate) fn parse(text: &str, default_port: u16) -> Result<Self, String> {
         let (name, port) = match text.rsplit_once(':') {
             // The colons in brackets are those of an IPv6 address.
             Some((name, port)) if !port.ends_with(']') => (name, port),

@@ -22,7 +22,7 @@ use tokio_rustls::rustls::{
     self, AlertDescription, CertificateError, ClientConfig, InvalidMessage, RootCertStore,
 };
 
-use super::{StoreError, StoreResult};
+use crate::backend::{StoreError, StoreResult};
 
 /// Certificates and keys as the user gave them, in PEM.
 #[derive(Clone, Default)]

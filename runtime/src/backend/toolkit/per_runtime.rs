@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 use tokio::runtime::{self, Handle};
 
 use super::reporter::Reporter;
-use super::{Channel, Events, StoreError, StoreResult};
+use crate::backend::{Channel, Events, StoreError, StoreResult};
 use crate::util::pool::Pool;
 
 pub(crate) struct PerRuntime<C> {
@@ -58,7 +58,7 @@ impl<C: Channel + 'static> PerRuntime<C> {
         }
     }
 
-    /// See [`Backend::tell_losses_to`](super::Backend::tell_losses_to).
+    /// See [`Backend::tell_losses_to`](crate::backend::Backend::tell_losses_to).
     pub(crate) fn tell_losses_to(&self, events: Weak<dyn Events>) {
         self.reporter.set(events);
     }

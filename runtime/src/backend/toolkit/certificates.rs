@@ -27,7 +27,7 @@ pub(crate) fn of_url(url: &mut StoreUrl, mut pem: Pem) -> Result<Pem, String> {
 
 /// Takes the client's certificate from two files, each given by its parameter and its path. They
 /// are read now, and again for each connection: such files are replaced before they expire.
-pub(super) fn read_client(
+pub(crate) fn read_client(
     pem: &mut Pem,
     chain: (&'static str, String),
     key: (&'static str, String),
@@ -42,7 +42,7 @@ pub(super) fn read_client(
 
 /// Reads the file that `parameter` of a URL names. The error does not quote `path`: somebody may
 /// have pasted the key itself.
-pub(super) fn read_pem(parameter: &str, path: &str) -> Result<Arc<[u8]>, String> {
+pub(crate) fn read_pem(parameter: &str, path: &str) -> Result<Arc<[u8]>, String> {
     let read = fs::read(path).map(Into::into);
     read.map_err(|error| format!("cannot read {parameter} in the URL: {error}"))
 }

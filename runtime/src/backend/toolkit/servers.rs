@@ -10,42 +10,42 @@ use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
-#[cfg(feature = "rustls")]
-use super::StoreErrorKind;
 use super::lookup::lookup;
 use super::race::{first_address, race};
 #[cfg(feature = "rustls")]
 use super::tls::{self, Pem, Tls};
 use super::url::{Host, StoreUrl};
-use super::{StoreError, StoreResult};
+#[cfg(feature = "rustls")]
+use crate::backend::StoreErrorKind;
+use crate::backend::{StoreError, StoreResult};
 
 #[derive(Clone, Debug)]
 pub(crate) struct Servers {
     /// The name of the store, for messages.
     store: &'static str,
     /// At least one.
-    pub(super) hosts: Vec<Host>,
+    pub(crate) hosts: Vec<Host>,
     #[cfg(feature = "rustls")]
     tls: Option<Tls>,
 }
 
 /// One of the addresses of a host.
 #[derive(Clone, Debug)]
-pub(super) struct Server {
-    pub(super) host: Host,
+pub(crate) struct Server {
+    pub(crate) host: Host,
     address: SocketAddr,
 }
 
 /// A connection, which may be encrypted.
-pub(super) type Stream = Box<dyn Duplex>;
+pub(crate) type Stream = Box<dyn Duplex>;
 
-pub(super) trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
+pub(crate) trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 
 impl Servers {
     /// Reads the hosts of `url`. If this succeeds, no other part of it is a piece of a password.
-    pub(super) fn read(url: &StoreUrl, store: &'static str, port: u16) -> Result<Self, String> {
+    pub(crate) fn read(url: &StoreUrl, store: &'static str, port: u16) -> Result<Self, String> {
         if url.has_slashes() && url.is_doubtful() {
             return Err("it has a stray @ or =".to_owned());
         }
@@ -73,7 +73,7 @@ impl Servers {
         self.tls = self.tls.take().map(|tls| tls.offering(b"h2"));
     }
 
-    pub(super) fn is_encrypted(&self) -> bool {
+    pub(crate) fn is_encrypted(&self) -> bool {
         #[cfg(feature = "rustls")]
         return self.tls.is_some();
         #[cfg(not(feature = "rustls"))]
@@ -82,7 +82,7 @@ impl Servers {
 
     /// Makes an `attempt` at each address of each host, beginning with the host at `first`, and
     /// returns the first success. `limit` is the connect timeout.
-    pub(super) async fn first_to_answer<T, F: Future<Output = StoreResult<T>>>(
+    pub(crate) async fn first_to_answer<T, F: Future<Output = StoreResult<T>>>(
         &self,
         first: usize,
         limit: Duration,
@@ -101,7 +101,7 @@ impl Servers {
         first.await.map_err(|all| StoreError::of_all(&all))
     }
 
-    pub(super) async fn connect(&self, server: &Server) -> StoreResult<Stream> {
+    pub(crate) async fn connect(&self, server: &Server) -> StoreResult<Stream> {
         let stream = dial(server.address).await;
         let stream = stream.map_err(|error| unreachable(self.store, &server.host, &error))?;
         #[cfg(feature = "rustls")]
@@ -117,7 +117,7 @@ impl Servers {
     /// Explains `error` if it is a TLS error. From TLS 1.3 on, a server rejects a client's
     /// certificate only after the handshake.
     #[cfg_attr(not(feature = "rustls"), allow(dead_code, unused_variables))]
-    pub(super) fn tls_refusal(&self, server: &Server, error: &io::Error) -> Option<StoreError> {
+    pub(crate) fn tls_refusal(&self, server: &Server, error: &io::Error) -> Option<StoreError> {
         #[cfg(feature = "rustls")]
         return tls::explain(error, &format!("{} at {}", self.store, server.host));
         #[cfg(not(feature = "rustls"))]
@@ -153,7 +153,7 @@ impl fmt::Display for Servers {
 
 /// Fails if `url` has a parameter that nothing has taken. None is ignored, since it may be meant to
 /// ask for TLS, or be a misspelt one.
-pub(super) fn refuse_parameters(url: &StoreUrl) -> Result<(), String> {
+pub(crate) fn refuse_parameters(url: &StoreUrl) -> Result<(), String> {
     url.ignored().first().map_or(Ok(()), |name| Err(format!("the parameter {name:?} is unknown")))
 }
 

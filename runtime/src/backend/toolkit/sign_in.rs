@@ -15,7 +15,7 @@ use futures_util::FutureExt;
 use tokio::time::Instant;
 
 use super::credentials::{AskCredentials, Credentials};
-use super::{StoreError, StoreErrorKind, StoreResult};
+use crate::backend::{StoreError, StoreErrorKind, StoreResult};
 use crate::util::mutex::Mutex;
 use crate::util::own_thread;
 use crate::util::slow_step::SlowStep;
@@ -32,11 +32,11 @@ pub(crate) struct SignIn {
 }
 
 /// The leave to sign in once.
-pub(super) struct Turn {
+pub(crate) struct Turn {
     sign_in: SignIn,
     server: String,
     /// What the closure gave. `None` stands for the login in the URL.
-    pub(super) credentials: Option<Credentials>,
+    pub(crate) credentials: Option<Credentials>,
     /// Whether it follows a refusal, and keeps the other connections waiting for its outcome.
     is_retry: bool,
 }
@@ -59,13 +59,13 @@ impl SignIn {
         Self { ask, ..Self::default() }
     }
 
-    pub(super) fn has_closure(&self) -> bool {
+    pub(crate) fn has_closure(&self) -> bool {
         self.ask.is_some()
     }
 
     /// Gets the credentials for `server`. During a pause, fails at once with the last refusal.
     /// `limit` is the connect timeout.
-    pub(super) async fn begin(&self, server: &str, limit: Duration) -> StoreResult<Turn> {
+    pub(crate) async fn begin(&self, server: &str, limit: Duration) -> StoreResult<Turn> {
         if let Some(refusal) = self.refusals.lock().get_mut(server) {
             if refusal.is_pausing() && refusal.asked_at.elapsed() < ASK_EVERY {
                 return Err(refusal.error.clone());
@@ -97,7 +97,7 @@ impl SignIn {
     /// Notes that a session was denied a privilege, and returns whether to replace it. A database
     /// keeps the sessions of a dropped user open, and the closure may have another user by now.
     /// If new sessions are denied too, they are replaced only as often as a refused login is retried.
-    pub(super) fn should_reconnect(&self, opened_at: Instant) -> bool {
+    pub(crate) fn should_reconnect(&self, opened_at: Instant) -> bool {
         let (mut denials, now) = (self.denials.lock(), Instant::now());
         let run = denials.filter(|(_, latest)| now - *latest < LONGEST_PAUSE);
         let first = run.map_or(now, |(first, _)| first);
@@ -127,7 +127,7 @@ impl fmt::Debug for SignIn {
 
 impl Turn {
     /// Notes the `outcome` of the sign-in, and returns it as callers should see it.
-    pub(super) fn end<T>(mut self, outcome: StoreResult<T>) -> StoreResult<T> {
+    pub(crate) fn end<T>(mut self, outcome: StoreResult<T>) -> StoreResult<T> {
         let mut error = match outcome {
             Err(error) if error.is_about_login => error,
             Err(error) => return Err(error),

@@ -11,7 +11,7 @@ use crate::util::mutex::Mutex;
 use crate::util::slow_step::SlowStep;
 
 /// The addresses of `host`. The lookup is a [`SlowStep`], with the connect timeout `limit`.
-pub(super) async fn lookup(host: &str, port: u16, limit: Duration) -> io::Result<Vec<SocketAddr>> {
+pub(crate) async fn lookup(host: &str, port: u16, limit: Duration) -> io::Result<Vec<SocketAddr>> {
     // For the whole process, as the resolver is.
     static LOOKUPS: Mutex<BTreeMap<(String, u16), Lookup>> = Mutex::new(BTreeMap::new());
 

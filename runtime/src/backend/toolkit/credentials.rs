@@ -4,14 +4,14 @@ use std::error::Error;
 use std::fmt;
 use std::sync::Arc;
 
-use super::BoxFuture;
+use crate::backend::BoxFuture;
 
 /// User and password for a store; see
 /// [`LockClientBuilder::credentials`](crate::LockClientBuilder::credentials).
 #[derive(Clone)]
 pub struct Credentials {
-    pub(super) username: Option<String>,
-    pub(super) password: String,
+    pub(crate) username: Option<String>,
+    pub(crate) password: String,
 }
 
 impl Credentials {
