@@ -47,6 +47,25 @@ fn layers_import_downwards_only() {
 }
 
 #[test]
+fn code_that_holds_and_waits_knows_only_the_interface_of_stores() {
+    let files = Files::read("runtime/src");
+    let is_interface =
+        |module: &str| module == "backend" || module.starts_with("backend::interface");
+    let mut beyond = Vec::new();
+    for (file, imports) in &files.imports {
+        // The model checks the protocol against the memory store.
+        let is_core = (layer("call")..=layer("protocol")).contains(&layer(file))
+            && !file.starts_with("protocol::model");
+        // Otherwise a re-export could pass a store on.
+        if is_core || is_interface(file) {
+            let stores = imports.iter().filter(|it| it.starts_with("backend") && !is_interface(it));
+            beyond.extend(stores.map(|import| format!("{file} imports {import}")));
+        }
+    }
+    assert!(beyond.is_empty(), "imports of a store or of the toolkit:\n{}", beyond.join("\n"));
+}
+
+#[test]
 fn files_do_not_import_each_other_in_circles() {
     for folder in ["runtime/src", "runtime/cli/src", "runtime/template/src", "macros/src"] {
         let circles = Files::read(folder).circles();
