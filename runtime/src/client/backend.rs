@@ -22,11 +22,8 @@ use crate::backend::redis::{ClusterBackend, ClusterConfig};
 use crate::backend::redis::{
     LeaveFreeBackend, LockFormat, RedisBackend, RedisConfig, RedissonBackend, ReplicatedBackend,
 };
-#[cfg(feature = "rustls")]
-use crate::backend::toolkit::certificates;
 #[cfg(any(feature = "etcd", feature = "zookeeper"))]
 use crate::backend::toolkit::servers::Servers;
-use crate::backend::toolkit::sign_in::SignIn;
 use crate::backend::toolkit::url::StoreUrl;
 #[cfg(feature = "zookeeper")]
 use crate::backend::zookeeper::{ZookeeperBackend, ZookeeperConfig};
@@ -46,7 +43,9 @@ impl StoreSettings {
             Store::Memory(store) => self.memory(store),
             Store::Quorum(nodes) => self.quorum(nodes, ignored),
             #[cfg(feature = "redis")]
-            Store::Redis(client) => self.redis(RedisConfig::new(client.get_connection_info())),
+            Store::Redis(client) => {
+                self.redis(RedisConfig::new(client.get_connection_info(), &self.connection))
+            }
             Store::Url(url) => {
                 // The text is not shown: it may be a password, or a connection string with one.
                 let mut url = StoreUrl::parse(url).ok_or_else(not_a_url)?;
@@ -67,14 +66,11 @@ impl StoreSettings {
         // A value that is no duration stays untaken, for the store to refuse or the client to warn of.
         let timeout = url.untaken().filter(|(name, _)| *name == "connect_timeout").last();
         if let Some(timeout) = timeout.and_then(|(_, text)| timeout_of(text)) {
-            settings.connect_timeout = timeout.min(LONGEST_TIMEOUT);
+            settings.connection.connect_timeout = timeout.min(LONGEST_TIMEOUT);
             url.take_encoded("connect_timeout");
         }
-        #[cfg(feature = "rustls")]
-        let settings = Self {
-            pem: certificates::of_url(url, settings.pem).map_err(LockError::config)?,
-            ..settings
-        };
+        settings.connection =
+            settings.connection.with_certificates_of(url).map_err(LockError::config)?;
         Ok(settings)
     }
 
@@ -130,10 +126,11 @@ impl StoreSettings {
         #[cfg(feature = "__simulator")]
         if crate::util::simulated::world().is_some() {
             return Ok(Arc::new(crate::backend::memory::remote::RemoteBackend::new(
-                store, self.claim,
+                store,
+                self.connection.claim,
             )));
         }
-        Ok(Arc::new(MemoryBackend::with_claim(store, self.claim)))
+        Ok(Arc::new(MemoryBackend::with_claim(store, self.connection.claim)))
     }
 
     #[cfg(all(feature = "file", target_os = "linux"))]
@@ -147,12 +144,10 @@ impl StoreSettings {
         self.refuse_replicas(
             "it is not needed, since a majority of etcd's members always store a lock",
         )?;
-        let mut config = EtcdConfig::read(url, self.sign_in()).map_err(LockError::config)?;
+        let mut config = EtcdConfig::read(url, &self.connection).map_err(LockError::config)?;
         self.secure(&mut config.servers, url, "etcds")?;
         #[cfg(feature = "rustls")]
         config.servers.offer_http2();
-        config.is_read_only = self.is_read_only;
-        let config = config.with_timeouts(self.connect_timeout, self.response_timeout);
         Ok(Arc::new(EtcdBackend::new(config)))
     }
 
@@ -161,14 +156,9 @@ impl StoreSettings {
         self.refuse_replicas(
             "in PostgreSQL, synchronous_standby_names says which replicas must have a lock",
         )?;
-        let config = PostgresConfig::from_url(url).map_err(LockError::config)?;
+        let config = PostgresConfig::from_url(url, &self.connection).map_err(LockError::config)?;
         #[cfg(feature = "rustls")]
-        let config = config.secured(&self.pem).map_err(LockError::config)?;
-        let mut config = config;
-        config.connect_timeout = self.connect_timeout;
-        config.response_timeout = self.response_timeout;
-        config.claim = self.claim;
-        config.sign_in = self.sign_in();
+        let config = config.secured().map_err(LockError::config)?;
         Ok(Arc::new(PostgresBackend::new(config)))
     }
 
@@ -177,15 +167,7 @@ impl StoreSettings {
         self.refuse_replicas(
             "in MariaDB and MySQL, switch the server's semi-synchronous replication on",
         )?;
-        let config = MysqlConfig::from_url(
-            url,
-            #[cfg(feature = "rustls")]
-            &self.pem,
-        );
-        let config = config.map_err(LockError::config)?;
-        let mut config = config.with_timeouts(self.connect_timeout, self.response_timeout);
-        config.is_read_only = self.is_read_only;
-        config.sign_in = self.sign_in();
+        let config = MysqlConfig::from_url(url, &self.connection).map_err(LockError::config)?;
         Ok(Arc::new(MysqlBackend::new(config)))
     }
 
@@ -194,16 +176,14 @@ impl StoreSettings {
         self.refuse_replicas(
             "it is not needed, since a majority of ZooKeeper's servers always store a lock",
         )?;
-        if self.credentials.is_some() {
+        if self.connection.credentials.is_some() {
             return Err(LockError::config(
                 "credentials do not work with ZooKeeper, whose nodes belong to one user and \
                  password: write them into the URL",
             ));
         }
-        let mut config = ZookeeperConfig::read(url).map_err(LockError::config)?;
+        let mut config = ZookeeperConfig::read(url, &self.connection).map_err(LockError::config)?;
         self.secure(&mut config.servers, url, "zookeepers")?;
-        config.connect_timeout = self.connect_timeout;
-        config.response_timeout = self.response_timeout;
         Ok(Arc::new(ZookeeperBackend::new(config)))
     }
 
@@ -221,24 +201,21 @@ impl StoreSettings {
     fn secure(&self, servers: &mut Servers, url: &StoreUrl, secure: &str) -> Result<(), LockError> {
         if url.scheme() == secure {
             #[cfg(feature = "rustls")]
-            return servers.encrypt(&self.pem).map_err(|it| LockError::config(it.to_string()));
+            return servers
+                .encrypt(&self.connection.pem)
+                .map_err(|it| LockError::config(it.to_string()));
             #[cfg(not(feature = "rustls"))]
             return Err(LockError::config(format!(
                 "{secure}: URLs need the feature \"tls\", \"tls-ring\" or \"tls-aws-lc-rs\" of distlock"
             )));
         }
         #[cfg(feature = "rustls")]
-        if !self.pem.is_empty() {
+        if !self.connection.pem.is_empty() {
             return Err(LockError::config(format!(
                 "certificates are set, but the URL does not ask for TLS: write {secure}://"
             )));
         }
         Ok(())
-    }
-
-    #[allow(dead_code, reason = "for the stores that have accounts")]
-    fn sign_in(&self) -> SignIn {
-        SignIn::new(self.credentials.clone())
     }
 
     fn quorum(
@@ -252,10 +229,11 @@ impl StoreSettings {
             return Err(LockError::config(format!("{REDISSON} {FOR_ONE_REDIS}")));
         }
         // So that a round with silent nodes still ends within one response timeout.
-        let node = Self { response_timeout: self.response_timeout / 4, ..self.clone() };
+        let mut node = self.clone();
+        node.connection.response_timeout /= 4;
         let backends =
             nodes.iter().map(|store| node.backend(store, ignored)).collect::<Result<_, _>>()?;
-        Ok(Arc::new(QuorumBackend::new(backends, node.response_timeout)))
+        Ok(Arc::new(QuorumBackend::new(backends, node.connection.response_timeout)))
     }
 
     #[cfg(feature = "redis")]
@@ -269,10 +247,13 @@ impl StoreSettings {
     #[cfg(feature = "redis")]
     fn at_redis_url(&self, url: &mut StoreUrl) -> Result<Arc<dyn Backend>, LockError> {
         if !url.scheme().ends_with("-cluster") {
-            return self.redis(RedisConfig::read(url).map_err(LockError::config)?);
+            let config = RedisConfig::read(url, &self.connection);
+            return self.redis(config.map_err(LockError::config)?);
         }
         #[cfg(feature = "cluster")]
-        return self.cluster(ClusterConfig::read(url).map_err(LockError::config)?);
+        let config = ClusterConfig::read(url, &self.connection);
+        #[cfg(feature = "cluster")]
+        return self.cluster(config.map_err(LockError::config)?);
         #[cfg(not(feature = "cluster"))]
         Err(needs_feature(url.scheme(), "cluster"))
     }
@@ -298,34 +279,28 @@ impl StoreSettings {
             return Ok(main);
         }
         let acks = connect(config);
-        Ok(Arc::new(ReplicatedBackend::new(main, acks, self.min_replicas, self.response_timeout)))
+        let timeout = self.connection.response_timeout;
+        Ok(Arc::new(ReplicatedBackend::new(main, acks, self.min_replicas, timeout)))
     }
 
     #[cfg(feature = "cluster")]
     fn cluster(&self, mut cluster: ClusterConfig) -> Result<Arc<dyn Backend>, LockError> {
         cluster.node = self.applied_to(cluster.node)?;
-        cluster.has_sharded_channels = self.has_sharded_channels;
+        cluster.has_sharded_channels = !self.avoids_sharded_channels;
         let main = Arc::new(ClusterBackend::new(cluster.clone()));
         if self.min_replicas == 0 {
             return Ok(main);
         }
         let acks = Arc::new(ClusterBackend::new(cluster));
-        Ok(Arc::new(ReplicatedBackend::new(main, acks, self.min_replicas, self.response_timeout)))
+        let timeout = self.connection.response_timeout;
+        Ok(Arc::new(ReplicatedBackend::new(main, acks, self.min_replicas, timeout)))
     }
 
     #[cfg(feature = "redis")]
     pub(super) fn applied_to(&self, config: RedisConfig) -> Result<RedisConfig, LockError> {
         #[cfg(feature = "rustls")]
-        let config =
-            config.secured(&self.pem).map_err(|error| LockError::config(error.to_string()))?;
-        let config = RedisConfig {
-            sign_in: self.sign_in(),
-            claim: self.claim,
-            format: self.format,
-            is_read_only: self.is_read_only,
-            ..config
-        };
-        Ok(config.with_timeouts(self.connect_timeout, self.response_timeout))
+        let config = config.secured().map_err(|error| LockError::config(error.to_string()))?;
+        Ok(RedisConfig { format: self.format, ..config })
     }
 }
 

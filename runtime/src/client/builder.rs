@@ -14,6 +14,7 @@ use crate::backend::memory::{MemoryBackend, MemoryStore};
 #[cfg(feature = "redis")]
 use crate::backend::redis::LockFormat;
 use crate::backend::toolkit::credentials::Credentials;
+use crate::backend::toolkit::settings::ConnectionSettings;
 #[cfg(feature = "rustls")]
 use crate::backend::toolkit::tls::ClientPem;
 use crate::driver;
@@ -123,6 +124,7 @@ impl LockClientBuilder {
         // Every client begins here.
         #[cfg(feature = "metrics")]
         metrics::describe();
+        let ConnectionSettings { claim, response_timeout, is_read_only, .. } = Default::default();
         Self {
             store: None,
             store_settings: StoreSettings::default(),
@@ -130,12 +132,12 @@ impl LockClientBuilder {
             instance: None,
             defaults: LockOptions::new(),
             tuning: Tuning {
-                claim: Duration::from_millis(500),
+                claim,
                 poll: Pace::VERIFY_AT_MOST,
                 hand_off: HAND_OFF,
-                response_timeout: StoreSettings::default().response_timeout,
+                response_timeout,
                 leave_free: Duration::ZERO,
-                is_read_only: false,
+                is_read_only,
             },
             max_key_bytes: 512,
         }
@@ -177,7 +179,7 @@ impl LockClientBuilder {
         F: Fn() -> C + Send + Sync + 'static,
         C: Future<Output = Result<Credentials, Box<dyn Error + Send + Sync>>> + Send + 'static,
     {
-        self.store_settings.credentials = Some(Arc::new(move || Box::pin(ask())));
+        self.store_settings.connection.credentials = Some(Arc::new(move || Box::pin(ask())));
         self
     }
 
@@ -198,7 +200,7 @@ impl LockClientBuilder {
     /// ```
     #[cfg(feature = "rustls")]
     pub fn tls_root_cert(mut self, pem: impl AsRef<[u8]>) -> Self {
-        self.store_settings.pem.root = Some(pem.as_ref().into());
+        self.store_settings.connection.pem.root = Some(pem.as_ref().into());
         self
     }
 
@@ -209,7 +211,7 @@ impl LockClientBuilder {
     #[cfg(feature = "rustls")]
     pub fn tls_client_cert(mut self, chain: impl AsRef<[u8]>, key: impl AsRef<[u8]>) -> Self {
         let (chain, key) = (chain.as_ref().into(), key.as_ref().into());
-        self.store_settings.pem.client = Some(ClientPem { chain, key });
+        self.store_settings.connection.pem.client = Some(ClientPem { chain, key });
         self
     }
 
@@ -234,7 +236,7 @@ impl LockClientBuilder {
     where
         F: Fn() -> Result<(Vec<u8>, Vec<u8>), Box<dyn Error + Send + Sync>> + Send + Sync + 'static,
     {
-        self.store_settings.pem.ask_client = Some(Arc::new(move || {
+        self.store_settings.connection.pem.ask_client = Some(Arc::new(move || {
             let (chain, key) = ask()?;
             Ok(ClientPem { chain: chain.into(), key: key.into() })
         }));
@@ -322,7 +324,7 @@ impl LockClientBuilder {
     /// Defaults to 500 milliseconds.
     pub fn claim_lease(mut self, claim_lease: Duration) -> Self {
         self.tuning.claim = claim_lease;
-        self.store_settings.claim = claim_lease;
+        self.store_settings.connection.claim = claim_lease;
         self
     }
 
@@ -377,7 +379,7 @@ impl LockClientBuilder {
     /// Defaults to 1 second. More than a day counts as a day. `?connect_timeout=5s` in the URL
     /// overrides this.
     pub fn connect_timeout(mut self, connect_timeout: Duration) -> Self {
-        self.store_settings.connect_timeout = connect_timeout.min(LONGEST_TIMEOUT);
+        self.store_settings.connection.connect_timeout = connect_timeout.min(LONGEST_TIMEOUT);
         self
     }
 
@@ -387,8 +389,8 @@ impl LockClientBuilder {
     ///
     /// Defaults to 1 second. More than a day counts as a day.
     pub fn response_timeout(mut self, response_timeout: Duration) -> Self {
-        self.store_settings.response_timeout = response_timeout.min(LONGEST_TIMEOUT);
-        self.tuning.response_timeout = self.store_settings.response_timeout;
+        self.store_settings.connection.response_timeout = response_timeout.min(LONGEST_TIMEOUT);
+        self.tuning.response_timeout = self.store_settings.connection.response_timeout;
         self
     }
 
@@ -414,7 +416,7 @@ impl LockClientBuilder {
     /// ```
     #[cfg(feature = "cluster")]
     pub fn without_sharded_channels(mut self) -> Self {
-        self.store_settings.has_sharded_channels = false;
+        self.store_settings.avoids_sharded_channels = true;
         self
     }
 
@@ -437,7 +439,7 @@ impl LockClientBuilder {
     /// ```
     pub fn read_only(mut self) -> Self {
         self.tuning.is_read_only = true;
-        self.store_settings.is_read_only = true;
+        self.store_settings.connection.is_read_only = true;
         self
     }
 
@@ -529,7 +531,8 @@ impl LockClientBuilder {
                 "claim_lease is {given:?}: use {least:?} to {most:?}"
             )));
         }
-        let StoreSettings { connect_timeout, response_timeout, .. } = self.store_settings;
+        let ConnectionSettings { connect_timeout, response_timeout, .. } =
+            self.store_settings.connection;
         for (name, value) in
             [("connect_timeout", connect_timeout), ("response_timeout", response_timeout)]
         {
@@ -577,8 +580,8 @@ impl fmt::Debug for LockClientBuilder {
             .field("instance", &self.instance)
             .field("defaults", &self.defaults)
             .field("tuning", &self.tuning)
-            .field("connect_timeout", &self.store_settings.connect_timeout)
-            .field("response_timeout", &self.store_settings.response_timeout)
+            .field("connect_timeout", &self.store_settings.connection.connect_timeout)
+            .field("response_timeout", &self.store_settings.connection.response_timeout)
             .field("min_replicas", &self.store_settings.min_replicas)
             .field("max_key_bytes", &self.max_key_bytes)
             .finish_non_exhaustive()

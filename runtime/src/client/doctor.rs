@@ -15,19 +15,21 @@ pub async fn redis_servers(url: &str) -> Result<Vec<ExaminedServer>, String> {
         Some(mut url) if url.scheme() == "redlock" => quorum::node_urls(&mut url)?,
         _ => vec![url.to_owned()],
     };
-    let patient = StoreSettings { connect_timeout: PATIENCE, ..StoreSettings::default() };
+    let mut patient = StoreSettings::default();
+    patient.connection.connect_timeout = PATIENCE;
     let mut servers = Vec::new();
     for mut url in urls.iter().filter_map(|url| StoreUrl::parse(url)) {
         let settings = patient.for_url(&mut url).map_err(|error| error.to_string())?;
         let applied = |config| settings.applied_to(config).map_err(|error| error.to_string());
         #[cfg(feature = "cluster")]
         if url.scheme().ends_with("-cluster") {
-            let mut cluster = ClusterConfig::read(&mut url)?;
+            let mut cluster = ClusterConfig::read(&mut url, &settings.connection)?;
             cluster.node = applied(cluster.node)?;
             return cluster.primaries().await;
         }
         if super::store::is_redis(url.scheme()) {
-            servers.push(ExaminedServer::find(applied(RedisConfig::read(&mut url)?)?).await?);
+            let config = RedisConfig::read(&mut url, &settings.connection)?;
+            servers.push(ExaminedServer::find(applied(config)?).await?);
         }
     }
     Ok(servers)

@@ -5,9 +5,7 @@ use std::time::Duration;
 use crate::backend::memory::MemoryStore;
 #[cfg(feature = "redis")]
 use crate::backend::redis::LockFormat;
-use crate::backend::toolkit::credentials::AskCredentials;
-#[cfg(feature = "rustls")]
-use crate::backend::toolkit::tls::Pem;
+use crate::backend::toolkit::settings::ConnectionSettings;
 use crate::backend::toolkit::url::StoreUrl;
 
 pub(super) enum Store {
@@ -72,41 +70,15 @@ pub(super) fn is_redis(scheme: &str) -> bool {
 }
 
 /// Settings that apply to every server of a store.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(super) struct StoreSettings {
-    pub(super) connect_timeout: Duration,
-    pub(super) response_timeout: Duration,
-    /// How long a waiter has to confirm a grant.
-    pub(super) claim: Duration,
+    pub(super) connection: ConnectionSettings,
     pub(super) min_replicas: u32,
-    pub(super) is_read_only: bool,
-    #[cfg(feature = "rustls")]
-    pub(super) pem: Pem,
-    pub(super) credentials: Option<AskCredentials>,
     #[cfg(feature = "redis")]
     pub(super) format: LockFormat,
-    /// Whether messages in a cluster go by sharded channels where the servers have them.
+    /// Whether messages in a cluster go by ordinary channels even if the servers have sharded ones.
     #[cfg(feature = "cluster")]
-    pub(super) has_sharded_channels: bool,
-}
-
-impl Default for StoreSettings {
-    fn default() -> Self {
-        Self {
-            connect_timeout: Duration::from_secs(1),
-            response_timeout: Duration::from_secs(1),
-            claim: Duration::from_millis(500),
-            min_replicas: 0,
-            is_read_only: false,
-            #[cfg(feature = "rustls")]
-            pem: Pem::default(),
-            credentials: None,
-            #[cfg(feature = "redis")]
-            format: LockFormat::default(),
-            #[cfg(feature = "cluster")]
-            has_sharded_channels: true,
-        }
-    }
+    pub(super) avoids_sharded_channels: bool,
 }
 
 /// Stands in for "no timeout", so that deadlines can be computed without overflow.

@@ -56,7 +56,7 @@ impl TestStore for Visit {
     fn backend(&self) -> Arc<dyn Backend> {
         let mut config = cluster_from_url(&self.url()).unwrap();
         config.node = patient(config.node);
-        config.node.claim = CLAIM;
+        config.node.settings.claim = CLAIM;
         Arc::new(ClusterBackend::new(config))
     }
 

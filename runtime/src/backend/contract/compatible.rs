@@ -8,12 +8,13 @@ use testkit::CompatibleServer;
 use super::server::patient;
 use super::{CLAIM, TestStore};
 use crate::backend::Backend;
-use crate::backend::redis::{RedisBackend, RedisConfig, config_from_url};
+use crate::backend::redis::{RedisBackend, config_from_url};
 
 impl TestStore for CompatibleServer {
     fn backend(&self) -> Arc<dyn Backend> {
-        let config = patient(config_from_url(&self.url()).unwrap());
-        Arc::new(RedisBackend::new(RedisConfig { claim: CLAIM, ..config }))
+        let mut config = patient(config_from_url(&self.url()).unwrap());
+        config.settings.claim = CLAIM;
+        Arc::new(RedisBackend::new(config))
     }
 
     fn get(&self, key: &str) -> Option<String> {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::{CLAIM, TestStore};
 use crate::backend::Backend;
 use crate::backend::redis::{RedisBackend, RedisConfig, config_from_url};
+use crate::backend::toolkit::settings::ConnectionSettings;
 
 /// A running server that makes clients of itself. Killed on drop.
 pub(crate) struct RedisServer(testkit::RedisServer);
@@ -39,7 +40,9 @@ impl Deref for RedisServer {
 
 impl TestStore for RedisServer {
     fn backend(&self) -> Arc<dyn Backend> {
-        Arc::new(RedisBackend::new(RedisConfig { claim: CLAIM, ..self.config() }))
+        let mut config = self.config();
+        config.settings.claim = CLAIM;
+        Arc::new(RedisBackend::new(config))
     }
 
     fn get(&self, key: &str) -> Option<String> {
@@ -76,5 +79,5 @@ impl TestStore for RedisServer {
 /// Gives `config` timeouts that outlast a stall of a busy machine.
 pub(crate) fn patient(config: RedisConfig) -> RedisConfig {
     let timeout = Duration::from_secs(20);
-    config.with_timeouts(timeout, timeout)
+    RedisConfig { settings: ConnectionSettings::with_timeouts(timeout), ..config }
 }

@@ -29,7 +29,7 @@ impl Path {
         // Longer than the busiest machine needs, also for a page of a list: a thousand requests
         // that share one timeout.
         let timeout = Duration::from_secs(20);
-        (config.connect_timeout, config.response_timeout) = (timeout, timeout);
+        (config.settings.connect_timeout, config.settings.response_timeout) = (timeout, timeout);
         config
     }
 }

@@ -78,7 +78,7 @@ impl EtcdChannel {
             let (sender, reply) = oneshot::channel();
             runtime.spawn(async move {
                 let session = Arc::clone(&requests.session);
-                let limit = session.config().response_timeout;
+                let limit = session.config().settings.response_timeout;
                 let address = session.address();
                 let turn = timeout(limit * QUEUES_FOR, async {
                     reservation.wait().await;

@@ -6,6 +6,7 @@ use percent_encoding::percent_decode_str;
 
 use super::names::Names;
 use crate::backend::toolkit::servers::{Servers, refuse_parameters};
+use crate::backend::toolkit::settings::ConnectionSettings;
 use crate::backend::toolkit::sign_in::SignIn;
 use crate::backend::toolkit::url::{Login, StoreUrl};
 
@@ -16,47 +17,34 @@ pub(crate) struct EtcdConfig {
     pub(super) login: Option<Login>,
     pub(super) sign_in: SignIn,
     pub(super) names: Names,
-    /// Whether the client only looks at locks, and so needs no right to write.
-    pub(crate) is_read_only: bool,
-    /// The timeout of each round trip in finding a member, connecting to it and signing in.
-    pub(super) connect_timeout: Duration,
-    /// The timeout of each round trip of a request.
-    pub(super) response_timeout: Duration,
+    pub(crate) settings: ConnectionSettings,
     /// The interval of HTTP/2 pings.
     pub(super) ping_every: Duration,
 }
 
 impl EtcdConfig {
     /// Reads `etcd://[user:password@]host[:port],…[/prefix]`, or the same with `etcds://`.
-    pub(crate) fn read(url: &StoreUrl, sign_in: SignIn) -> Result<Self, String> {
-        Self::of_parts(url, sign_in).map_err(|reason| url.unusable(&reason, FORM))
+    pub(crate) fn read(url: &StoreUrl, settings: &ConnectionSettings) -> Result<Self, String> {
+        Self::of_parts(url, settings).map_err(|reason| url.unusable(&reason, FORM))
     }
 
     #[cfg(test)]
     pub(crate) fn from_url(url: &str) -> Result<Self, String> {
-        Self::read(&StoreUrl::parse(url).unwrap(), SignIn::default())
-    }
-
-    pub(crate) fn with_timeouts(
-        self,
-        connect_timeout: Duration,
-        response_timeout: Duration,
-    ) -> Self {
-        Self { connect_timeout, response_timeout, ..self }
+        Self::read(&StoreUrl::parse(url).unwrap(), &ConnectionSettings::default())
     }
 
     pub(super) fn signs_in(&self) -> bool {
         self.login.is_some() || self.sign_in.has_closure()
     }
 
-    fn of_parts(url: &StoreUrl, sign_in: SignIn) -> Result<Self, String> {
+    fn of_parts(url: &StoreUrl, settings: &ConnectionSettings) -> Result<Self, String> {
         let servers = Servers::read(url, "etcd", DEFAULT_PORT)?;
         refuse_parameters(url)?;
         if url.fragment().is_some() {
             return Err("it has a fragment (#)".to_owned());
         }
         let login = url.login()?;
-        let needs_password = !sign_in.has_closure();
+        let needs_password = settings.credentials.is_none();
         if login
             .as_ref()
             .is_some_and(|it| it.user.is_empty() || needs_password && it.password.is_none())
@@ -70,11 +58,9 @@ impl EtcdConfig {
         Ok(Self {
             servers,
             login,
-            sign_in,
+            sign_in: SignIn::new(settings.credentials.clone()),
             names: Names::under(if path.is_empty() { DEFAULT_PREFIX } else { &path }),
-            is_read_only: false,
-            connect_timeout: Duration::from_secs(1),
-            response_timeout: Duration::from_secs(1),
+            settings: settings.clone(),
             ping_every: PING_EVERY,
         })
     }

@@ -291,7 +291,7 @@ impl Listener {
         let (requests, lost) = (self.requests.clone(), self.report_lost.clone());
         tokio::spawn(async move {
             let session = &requests.session;
-            let limit = session.config().response_timeout;
+            let limit = session.config().settings.response_timeout;
             let answered = timeout(limit, requests.keep_alive(places.keys().copied().collect()));
             let Ok(Ok(ttls)) = answered.await else { return session.close() };
             for (lease, lock) in places {

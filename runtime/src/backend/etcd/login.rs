@@ -46,7 +46,11 @@ impl LoggedIn {
             return Ok(());
         }
         // The members share their users, and so one pause.
-        let turn = config.sign_in.begin("etcd", config.connect_timeout).await.map_err(explained)?;
+        let turn = config
+            .sign_in
+            .begin("etcd", config.settings.connect_timeout)
+            .await
+            .map_err(explained)?;
         let mut request = AuthenticateRequest::default();
         if let Some(login) = config.login.clone() {
             (request.name, request.password) = (login.user, login.password.unwrap_or_default());

@@ -34,7 +34,7 @@ impl Members {
     pub(super) async fn connect(&self) -> StoreResult<Session> {
         let (config, logged_in) = (&self.config, &self.logged_in);
         let attempt = |server| Session::open(Arc::clone(config), server, Arc::clone(logged_in));
-        let (servers, limit) = (&config.servers, config.connect_timeout);
+        let (servers, limit) = (&config.servers, config.settings.connect_timeout);
         let connecting = servers.first_to_answer(self.first.fetch_add(1, Relaxed), limit, attempt);
         each_trip_within(limit, pin!(connecting)).await.unwrap_or_else(|| {
             let text = format!(

@@ -94,7 +94,7 @@ impl Backend for EtcdBackend {
         let (members, grants) = (Arc::clone(&self.members), Arc::clone(&self.grants));
         Box::pin(async move {
             current_runtime()?;
-            let limit = members.config().connect_timeout;
+            let limit = members.config().settings.connect_timeout;
             let requests = Requests { session: Arc::new(members.connect().await?), grants };
             let opening = pin!(Listener::open(requests.clone(), events));
             let listener = each_trip_within(limit, opening).await.unwrap_or_else(|| {

@@ -176,7 +176,7 @@ impl Session {
             }
             self.sign_in(None).await?;
         }
-        if !self.config.is_read_only {
+        if !self.config.settings.is_read_only {
             match self.unary::<_, TxnResponse>(TXN, check_writing(&self.config.names)).await {
                 Err(status) if is_full(&status) => {}
                 outcome => return outcome.map(drop),
@@ -266,7 +266,8 @@ async fn hung_up(config: &EtcdConfig, server: &Server) -> StoreError {
     #[cfg(feature = "rustls")]
     if config.servers.is_encrypted()
         && let Ok(Some(refusal)) =
-            tokio::time::timeout(config.response_timeout / 2, tls_refusal(config, server)).await
+            tokio::time::timeout(config.settings.response_timeout / 2, tls_refusal(config, server))
+                .await
     {
         return refusal;
     }

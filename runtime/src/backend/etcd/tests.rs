@@ -21,6 +21,7 @@ use super::session::Session;
 use super::status::is_broken;
 use super::wire::Wire;
 use crate::backend::contract::{LEASE, lock};
+use crate::backend::toolkit::settings::ConnectionSettings;
 use crate::backend::{Renewal, StoreResult};
 
 /// Reads the keys in etcd, bypassing the clients under test.
@@ -87,7 +88,8 @@ impl Drop for Probe {
 /// The settings of `url`, with timeouts that are longer than the busiest machine needs.
 pub(crate) fn patient(url: &str) -> EtcdConfig {
     let timeout = Duration::from_secs(30);
-    EtcdConfig::from_url(url).unwrap().with_timeouts(timeout, timeout)
+    let settings = ConnectionSettings::with_timeouts(timeout);
+    EtcdConfig { settings, ..EtcdConfig::from_url(url).unwrap() }
 }
 
 /// etcd hangs up at the fourth ping on a connection without a stream.

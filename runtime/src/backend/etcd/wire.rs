@@ -43,7 +43,7 @@ impl Wire {
         let (requests, connection) = Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
             .keep_alive_interval(config.ping_every)
-            .keep_alive_timeout(config.response_timeout)
+            .keep_alive_timeout(config.settings.response_timeout)
             // etcd closes a connection that pings while it has no stream.
             .keep_alive_while_idle(false)
             .handshake(TokioIo::new(stream))

@@ -14,6 +14,7 @@ use uuid::Uuid;
 use self::entry::Value;
 use self::faults::Faults;
 use self::state::State;
+use super::toolkit::settings::DEFAULT_CLAIM;
 use super::{
     Acquired, AdminChannel, Backend, BoxFuture, Capabilities, Channel, Contended, DriverHome,
     Events, Freed, Holder, Issued, ListPage, Lock, NodeChannel, Occupancy, Released, Renewal,
@@ -419,6 +420,3 @@ fn deliver(mut state: MutexGuard<'_, State>) {
         message.deliver();
     }
 }
-
-/// The default time in which a client must confirm a grant.
-pub(crate) const DEFAULT_CLAIM: Duration = Duration::from_millis(500);

@@ -9,9 +9,8 @@ use super::abandoned::Abandoned;
 #[cfg(feature = "rustls")]
 use super::tls::Encryption;
 use super::url::{Address, Place};
+use crate::backend::toolkit::settings::ConnectionSettings;
 use crate::backend::toolkit::sign_in::SignIn;
-#[cfg(feature = "rustls")]
-use crate::backend::toolkit::tls::Pem;
 use crate::backend::toolkit::url::StoreUrl;
 
 /// How to reach a database.
@@ -19,14 +18,11 @@ pub(crate) struct MysqlConfig {
     pub(super) server: Opts,
     #[cfg(feature = "rustls")]
     pub(super) encryption: Option<Encryption>,
-    pub(crate) sign_in: SignIn,
+    pub(super) sign_in: SignIn,
     pub(super) database: String,
     /// For messages: the server and the database, without user and password.
     pub(super) name: String,
-    pub(super) connect_timeout: Duration,
-    pub(super) response_timeout: Duration,
-    /// Whether the client only looks at locks, and so needs no right to write.
-    pub(crate) is_read_only: bool,
+    pub(crate) settings: ConnectionSettings,
     /// Shared by all connections of the client.
     pub(super) abandoned: Abandoned,
 }
@@ -37,7 +33,7 @@ impl MysqlConfig {
     /// Returns a message that says how to fix the URL, without any part that may be a password.
     pub(crate) fn from_url(
         url: &mut StoreUrl,
-        #[cfg(feature = "rustls")] pem: &Pem,
+        settings: &ConnectionSettings,
     ) -> Result<Self, String> {
         let Address { place, database, login, tls } = Address::read(url)?;
         #[cfg(not(feature = "rustls"))]
@@ -58,17 +54,14 @@ impl MysqlConfig {
                 (format!("{host}/{database}"), server.ip_or_hostname(host.name).tcp_port(host.port))
             }
         };
-        let timeout = Duration::from_secs(1);
         Ok(Self {
             server: server.into(),
             #[cfg(feature = "rustls")]
-            encryption: Encryption::new(tls, pem)?,
-            sign_in: SignIn::default(),
+            encryption: Encryption::new(tls, &settings.pem)?,
+            sign_in: SignIn::new(settings.credentials.clone()),
             database,
             name,
-            connect_timeout: timeout,
-            response_timeout: timeout,
-            is_read_only: false,
+            settings: settings.clone(),
             abandoned: Abandoned::default(),
         })
     }
@@ -76,22 +69,13 @@ impl MysqlConfig {
     /// Like `from_url`, with no certificates but those that the URL names.
     pub(crate) fn from_text(url: &str) -> Result<Self, String> {
         let mut url = StoreUrl::parse(url).ok_or("this is not a URL")?;
-        #[cfg(feature = "rustls")]
-        let pem = crate::backend::toolkit::certificates::of_url(&mut url, Pem::default())?;
-        Self::from_url(
-            &mut url,
-            #[cfg(feature = "rustls")]
-            &pem,
-        )
-    }
-
-    pub(crate) fn with_timeouts(self, connect: Duration, response: Duration) -> Self {
-        Self { connect_timeout: connect, response_timeout: response, ..self }
+        let settings = ConnectionSettings::default().with_certificates_of(&mut url)?;
+        Self::from_url(&mut url, &settings)
     }
 
     /// The timeout of a step, including the time that the database may wait for a row lock.
     pub(super) fn longest_silence(&self) -> Duration {
-        self.response_timeout + ROW_WAIT
+        self.settings.response_timeout + ROW_WAIT
     }
 }
 

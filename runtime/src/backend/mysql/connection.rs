@@ -77,12 +77,13 @@ impl Connection {
         let opening = async {
             let mut session = NewSession::open(config).await?;
             session.check_for_writing(config).await?;
-            if !config.is_read_only {
+            if !config.settings.is_read_only {
                 session.check_rights(config).await?;
             }
             Ok(session)
         };
-        let opened = each_trip_within(config.connect_timeout, Box::pin(opening).as_mut()).await;
+        let opened =
+            each_trip_within(config.settings.connect_timeout, Box::pin(opening).as_mut()).await;
         let late = || Err(explain(&io::Error::from(io::ErrorKind::TimedOut).into(), config));
         let NewSession { conn, id, tables, .. } = opened.unwrap_or_else(late)?;
         let state = State {
@@ -194,7 +195,7 @@ impl Connection {
             return reply;
         }
         state.unanswered.push((Arc::clone(&responder), Instant::now()));
-        let patience = step.patience.unwrap_or(self.config.response_timeout);
+        let patience = step.patience.unwrap_or(self.config.settings.response_timeout);
         state.waiting.push(QueuedStep::new(Arc::clone(step), responder, patience));
         let is_timed = mem::replace(&mut state.is_timed, true);
         let session = mem::replace(&mut state.session, Session::Busy);

@@ -90,7 +90,7 @@ impl NewSession {
 }
 
 async fn sign_in(config: &MysqlConfig) -> StoreResult<Conn> {
-    let turn = config.sign_in.begin(&config.name, config.connect_timeout).await?;
+    let turn = config.sign_in.begin(&config.name, config.settings.connect_timeout).await?;
     let mut server = OptsBuilder::from_opts(config.server.clone());
     if let Some(Credentials { username, password }) = &turn.credentials {
         let user = username.as_deref().or_else(|| config.server.user());
@@ -105,11 +105,11 @@ async fn sign_in_at_any_address(server: OptsBuilder, config: &MysqlConfig) -> St
         return sign_in_at(server.into(), config).await;
     }
     let (host, port) = (config.server.ip_or_hostname(), config.server.tcp_port());
-    let addresses = lookup(host, port, config.connect_timeout).await;
+    let addresses = lookup(host, port, config.settings.connect_timeout).await;
     let addresses = addresses.map_err(|error| explain(&error.into(), config))?;
     let at =
         |it: &SocketAddr| sign_in_at(server.clone().resolved_ips(Some([it.ip()])).into(), config);
-    first_address(addresses.iter().map(at).collect(), config.connect_timeout).await
+    first_address(addresses.iter().map(at).collect(), config.settings.connect_timeout).await
 }
 
 async fn sign_in_at(server: Opts, config: &MysqlConfig) -> StoreResult<Conn> {

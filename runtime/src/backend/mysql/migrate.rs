@@ -14,7 +14,7 @@ use crate::util::timeout::within;
 
 /// Creates the tables unless they exist.
 pub(super) async fn migrate(config: &MysqlConfig) -> StoreResult<()> {
-    let limit = config.connect_timeout + MIGRATES_WITHIN;
+    let limit = config.settings.connect_timeout + MIGRATES_WITHIN;
     let mut id = None;
     let migrating = async {
         let mut session = NewSession::open(config).await?;

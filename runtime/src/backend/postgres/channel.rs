@@ -37,7 +37,7 @@ impl PostgresChannel {
     }
 
     fn claim(&self) -> i64 {
-        millis(self.connection.config().claim)
+        millis(self.connection.config().settings.claim)
     }
 }
 

@@ -7,6 +7,7 @@ use tokio_postgres::Config;
 
 use super::encryption::Encryption;
 use crate::backend::toolkit::credentials::Credentials;
+use crate::backend::toolkit::settings::ConnectionSettings;
 use crate::backend::toolkit::sign_in::SignIn;
 #[cfg(feature = "rustls")]
 use crate::backend::toolkit::tls::Tls;
@@ -28,11 +29,8 @@ pub(crate) struct PostgresConfig {
     pub(super) demands_writable: bool,
     /// Whether the URL sets `synchronous_commit`, which is then left alone.
     pub(super) sets_commit_mode: bool,
-    pub(crate) sign_in: SignIn,
-    pub(crate) connect_timeout: Duration,
-    pub(crate) response_timeout: Duration,
-    /// How long a waiter has to confirm its grant of a group lock.
-    pub(crate) claim: Duration,
+    pub(super) sign_in: SignIn,
+    pub(crate) settings: ConnectionSettings,
 }
 
 #[derive(Clone)]
@@ -50,7 +48,7 @@ impl PostgresConfig {
     /// connection wait with it, so this is a small part of their time. It is not shorter because
     /// the server logs an error each time, and usual commits of other clients must fit in.
     pub(super) fn lock_wait(&self) -> Duration {
-        (self.response_timeout / 10).min(Duration::from_millis(250))
+        (self.settings.response_timeout / 10).min(Duration::from_millis(250))
     }
 }
 

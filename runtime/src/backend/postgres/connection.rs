@@ -143,7 +143,7 @@ impl Connection {
         if let Some((stall, _)) = self.stall.as_ref().filter(|_| call.waits_at_commit()) {
             return Err(stall.clone());
         }
-        let (limit, blocked) = (self.config().response_timeout, &self.shared.blocked);
+        let (limit, blocked) = (self.config().settings.response_timeout, &self.shared.blocked);
         let key = call.locks.first().map(|lock| &lock.key);
         let must_hurry = key.is_some_and(|key| blocked.must_hurry(key));
         let patience = if must_hurry { Patience::AtOnce } else { call.patience };

@@ -73,7 +73,7 @@ async fn try_all(
             found[at] = Some(outcome);
         }
     };
-    let head_start = (config.connect_timeout / 4).min(LONGEST_HEAD_START);
+    let head_start = (config.settings.connect_timeout / 4).min(LONGEST_HEAD_START);
     // When that time is over, the earlier ones count as silent.
     let _ = timeout(head_start, earlier_ones).await;
     found
@@ -85,8 +85,8 @@ async fn try_server(
     server: &Server,
     channel: Option<&str>,
 ) -> StoreResult<Found> {
-    let addresses = addresses(server, config.connect_timeout).await?;
-    let turn = config.sign_in.begin(&server.name, config.connect_timeout).await?;
+    let addresses = addresses(server, config.settings.connect_timeout).await?;
+    let turn = config.sign_in.begin(&server.name, config.settings.connect_timeout).await?;
     let server = &server.with(turn.credentials.as_ref());
     let attempt = |address| async move {
         let found = match in_time(config, server, greet(config, server, address, channel)).await {
@@ -98,7 +98,9 @@ async fn try_server(
     };
     // No failure is final: a standby may not have a new password yet.
     let first =
-        race(addresses.into_iter().map(attempt).collect(), config.connect_timeout, |_| false);
+        race(addresses.into_iter().map(attempt).collect(), config.settings.connect_timeout, |_| {
+            false
+        });
     let best = first.await.map_or_else(|all| all.into_iter().min_by_key(Found::rank), Some);
     turn.end(match best {
         Some(Found::Failure(error)) => Err(error),
@@ -127,7 +129,7 @@ async fn in_time<T>(
     server: &Server,
     step: impl Future<Output = StoreResult<T>>,
 ) -> StoreResult<T> {
-    let limit = config.connect_timeout;
+    let limit = config.settings.connect_timeout;
     each_trip_within(limit, pin!(step)).await.unwrap_or_else(|| {
         let text = format!("no connection to postgres at {} within {limit:?}", server.name);
         Err(StoreError::unavailable(text))

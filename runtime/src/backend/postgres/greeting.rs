@@ -193,7 +193,7 @@ async fn stall(
         "SET LOCAL role TO NONE; SELECT wait_event FROM pg_catalog.pg_stat_activity \
          WHERE (wait_event = 'SyncRep' OR wait_event ILIKE 'wal%') AND query LIKE '{MARK}%' \
          AND query_start < pg_catalog.clock_timestamp() - interval '{} ms' LIMIT 1",
-        timeout_millis(config.response_timeout)
+        timeout_millis(config.settings.response_timeout)
     );
     let cause = match text(&query_if_allowed(client, &waits).await?, 0) {
         None => return Ok(None),

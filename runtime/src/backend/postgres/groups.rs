@@ -63,7 +63,8 @@ pub(super) fn enter(
     keep: Option<Duration>,
 ) -> BoxFuture<StoreResult<Contended>> {
     let call = Call::of("enter", lock).number(millis(lease)).number(keep.map_or(0, millis));
-    let call = call.owner(connection.listens_to()).number(millis(connection.config().claim));
+    let call =
+        call.owner(connection.listens_to()).number(millis(connection.config().settings.claim));
     connection.request(call, contended)
 }
 
@@ -129,7 +130,7 @@ impl Batched for Enter {
             .keys(enters.iter().map(|it| &*it.lock.key))
             .owners(enters.iter().map(|it| &*it.lock.owner))
             .numbers(enters.iter().map(|it| millis(it.lease)))
-            .number(millis(connection.config().claim));
+            .number(millis(connection.config().settings.claim));
         send_batch(&connection, call, enters.len(), contended).await
     }
 }

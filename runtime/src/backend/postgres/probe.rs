@@ -12,8 +12,7 @@ use super::config::{PostgresConfig, Server};
 use super::error::explain_sign_in;
 use super::greeting::sign_in;
 use super::migrate::VERSION;
-#[cfg(feature = "rustls")]
-use crate::backend::toolkit::tls::Pem;
+use crate::backend::toolkit::settings::ConnectionSettings;
 use crate::backend::toolkit::url::StoreUrl;
 
 /// A server of a URL.
@@ -30,11 +29,10 @@ impl PostgresProbe {
     /// The hosts of `url`, and then those of its `direct`.
     pub fn all(url: &str) -> Result<Vec<Self>, String> {
         let mut url = StoreUrl::parse(url).ok_or("this is not a URL")?;
+        let settings = ConnectionSettings::default().with_certificates_of(&mut url)?;
+        let config = PostgresConfig::from_url(&mut url, &settings)?;
         #[cfg(feature = "rustls")]
-        let pem = crate::backend::toolkit::certificates::of_url(&mut url, Pem::default())?;
-        let config = PostgresConfig::from_url(&mut url)?;
-        #[cfg(feature = "rustls")]
-        let config = config.secured(&pem)?;
+        let config = config.secured()?;
         let config = Arc::new(config);
         let probe = |server: &Server| Self {
             config: Arc::clone(&config),

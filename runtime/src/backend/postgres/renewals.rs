@@ -61,7 +61,9 @@ async fn renew_together(
         connection.request_together(together, read).await
     } else {
         let read = |rows: &Rows| by_position(rows, batch.len(), |row| number(row, 0).map(renewed));
-        connection.request_together(together.number(millis(connection.config().claim)), read).await
+        connection
+            .request_together(together.number(millis(connection.config().settings.claim)), read)
+            .await
     };
     match result {
         Ok(Some(replies)) => replies.into_iter().map(Ok).collect(),
@@ -75,7 +77,7 @@ async fn renew_together(
 
 fn call(connection: &Connection, renewal: &Renewal) -> Call {
     let call = Call::of("renew", &renewal.lock).number(lease_millis(renewal));
-    call.number(millis(connection.config().claim))
+    call.number(millis(connection.config().settings.claim))
 }
 
 fn renew_one(connection: &Arc<Connection>, call: Call) -> BoxFuture<StoreResult<Renewed>> {

@@ -51,7 +51,7 @@ fn pinned(config: &PostgresConfig, lock_wait: Duration) -> Vec<(&'static str, St
     let mut settings = vec![
         ("lock_timeout", timeout(lock_wait)),
         // The server stops what the client has given up. This does not cancel a commit.
-        ("statement_timeout", timeout(config.response_timeout)),
+        ("statement_timeout", timeout(config.settings.response_timeout)),
         // A warning is the only sign that a commit has not reached the standby.
         ("client_min_messages", "'warning'".to_owned()),
         ("exit_on_error", "'off'".to_owned()),

@@ -31,7 +31,7 @@ struct Warnings {
 impl Shared {
     pub(super) fn new(config: PostgresConfig) -> Self {
         Self {
-            blocked: BlockedKeys::new(config.response_timeout.saturating_mul(2)),
+            blocked: BlockedKeys::new(config.settings.response_timeout.saturating_mul(2)),
             config,
             was_writable: AtomicBool::new(false),
             version: AtomicU32::new(0),
@@ -69,7 +69,7 @@ impl Shared {
     }
 
     pub(super) fn note_timeout(&self) {
-        let pause = self.config.response_timeout.saturating_mul(UNBATCHED_FOR);
+        let pause = self.config.settings.response_timeout.saturating_mul(UNBATCHED_FOR);
         *self.unbatched_until.lock() = Clock::Boot.now() + pause;
     }
 

@@ -33,7 +33,8 @@ pub(super) struct Encrypted(tokio_rustls::client::TlsStream<Socket>);
 impl PostgresConfig {
     /// Builds the TLS settings from the URL's files and the builder's `pem`, once for all
     /// connections.
-    pub(crate) fn secured(self, pem: &Pem) -> Result<Self, String> {
+    pub(crate) fn secured(self) -> Result<Self, String> {
+        let pem = &self.settings.pem;
         let is_encrypted = |server: &Server| server.config.get_ssl_mode() != SslMode::Disable;
         if !self.servers.iter().chain(&self.direct).any(is_encrypted) {
             let text = "certificates are set, but the URL does not enable TLS: add sslmode=require";

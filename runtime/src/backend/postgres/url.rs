@@ -2,13 +2,13 @@
 //! warn of.
 
 use std::net::IpAddr;
-use std::time::Duration;
 
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode as encode};
 use tokio_postgres::Config;
 
 use super::config::{PostgresConfig, Server};
 use super::encryption::Encryption;
+use crate::backend::toolkit::settings::ConnectionSettings;
 use crate::backend::toolkit::sign_in::SignIn;
 use crate::backend::toolkit::url::{Host, StoreUrl};
 
@@ -18,7 +18,10 @@ impl PostgresConfig {
     /// # Errors
     ///
     /// Returns a message that says how to fix the URL.
-    pub(crate) fn from_url(url: &mut StoreUrl) -> Result<Self, String> {
+    pub(crate) fn from_url(
+        url: &mut StoreUrl,
+        settings: &ConnectionSettings,
+    ) -> Result<Self, String> {
         let unusable = |url: &StoreUrl, reason: String| url.unusable(&reason, FORM);
         url.refuse_stray_at().map_err(|reason| unusable(url, reason))?;
         // The server would quote it, as the name of a database or user that does not exist.
@@ -46,7 +49,6 @@ impl PostgresConfig {
         let direct = direct.into_iter().map(|host| server((host, None))).collect();
         let names: Vec<_> = servers.iter().map(|server| server.name.as_str()).collect();
         let options = session.get_options().unwrap_or_default().replace('-', "_");
-        let timeout = Duration::from_secs(1);
         Ok(Self {
             name: names.join(", "),
             servers,
@@ -56,10 +58,8 @@ impl PostgresConfig {
             tls: None,
             demands_writable,
             sets_commit_mode: options.contains("synchronous_commit"),
-            sign_in: SignIn::default(),
-            connect_timeout: timeout,
-            response_timeout: timeout,
-            claim: DEFAULT_CLAIM,
+            sign_in: SignIn::new(settings.credentials.clone()),
+            settings: settings.clone(),
         })
     }
 }
@@ -234,9 +234,6 @@ const UNSUPPORTED: [(&[&str], &str); 8] = [
     (&["sslcrl", "sslcrldir"], "revoked certificates are not checked, so leave it out"),
     (&["sslpassword"], "give sslkey a key that is not encrypted"),
 ];
-
-/// The default time that a waiter has to confirm a grant.
-const DEFAULT_CLAIM: Duration = Duration::from_millis(500);
 
 const FORM: &str = "postgres://user:password@host:5432/database";
 const PORT: u16 = 5432;

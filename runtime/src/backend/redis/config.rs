@@ -1,7 +1,6 @@
 //! The address, credentials and timeouts of a Redis server, and parsing them from a URL.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use redis::{ConnectionAddr, ConnectionInfo};
 
@@ -10,9 +9,10 @@ use super::connection::tls::Encryption;
 use super::endpoint::Endpoint;
 use super::format::LockFormat;
 use super::url::{DOUBTFUL, PORT, Reader, address, info};
+use crate::backend::toolkit::settings::ConnectionSettings;
 use crate::backend::toolkit::sign_in::SignIn;
 #[cfg(feature = "rustls")]
-use crate::backend::toolkit::tls::{Pem, Tls};
+use crate::backend::toolkit::tls::Tls;
 use crate::backend::toolkit::url::StoreUrl;
 #[cfg(any(feature = "rustls", test))]
 use crate::backend::{StoreError, StoreResult};
@@ -30,33 +30,25 @@ pub(crate) struct RedisConfig {
     /// The hosts in the URL of a cluster or of sentinels, for which a certificate may be.
     #[cfg_attr(not(feature = "rustls"), allow(dead_code))]
     pub(crate) names: Arc<[String]>,
-    /// Bounds finding the server, connecting, signing in and subscribing together. 1 second unless
-    /// set: a second try still fits into the default `wait`.
-    pub(crate) connect_timeout: Duration,
-    /// Bounds each request. 1 second unless set: a renewal every third of the default lease has
-    /// time for several.
-    pub(crate) response_timeout: Duration,
-    /// How long a client has to confirm a shared hold that it was granted.
-    pub(crate) claim: Duration,
+    pub(crate) settings: ConnectionSettings,
     pub(crate) format: LockFormat,
-    /// Whether the client only looks at locks, and so needs no right to write.
-    pub(crate) is_read_only: bool,
     /// Whether the URL vouches that scripts are atomic, which no rehearsal can show.
     pub(crate) has_atomic_scripts: bool,
 }
 
 impl RedisConfig {
     /// Takes the address, the login and the database from `source`.
-    pub(crate) fn new(source: &ConnectionInfo) -> Self {
-        Self::at(Endpoint::Fixed(info(source.addr().clone(), source.redis_settings().clone())))
+    pub(crate) fn new(source: &ConnectionInfo, settings: &ConnectionSettings) -> Self {
+        let info = info(source.addr().clone(), source.redis_settings().clone());
+        Self::at(Endpoint::Fixed(info), settings)
     }
 
     /// Reads the URL of one server, of a Unix socket, or of sentinels.
-    pub(crate) fn read(url: &mut StoreUrl) -> Result<Self, String> {
+    pub(crate) fn read(url: &mut StoreUrl, settings: &ConnectionSettings) -> Result<Self, String> {
         let mut reader = Reader { url, form: FORM };
         let has_atomic_scripts = reader.has_atomic_scripts()?;
         if reader.url.scheme().ends_with("-sentinel") {
-            return Ok(Self { has_atomic_scripts, ..under_sentinels(url)? });
+            return Ok(Self { has_atomic_scripts, ..under_sentinels(url, settings)? });
         }
         let info = if reader.url.scheme().ends_with("unix") {
             on_socket(&mut reader)?
@@ -65,7 +57,7 @@ impl RedisConfig {
         };
         reader.take_protocol();
         let is_doubtful = reader.url.is_doubtful();
-        Ok(Self { is_doubtful, has_atomic_scripts, ..Self::at(Endpoint::Fixed(info)) })
+        Ok(Self { is_doubtful, has_atomic_scripts, ..Self::at(Endpoint::Fixed(info), settings) })
     }
 
     /// Names the server in messages, until its address is known.
@@ -73,19 +65,16 @@ impl RedisConfig {
         if self.is_doubtful { DOUBTFUL.to_owned() } else { self.endpoint.name() }
     }
 
-    pub(crate) fn at(endpoint: Endpoint) -> Self {
+    pub(crate) fn at(endpoint: Endpoint, settings: &ConnectionSettings) -> Self {
         Self {
             endpoint,
             is_doubtful: false,
-            sign_in: SignIn::default(),
+            sign_in: SignIn::new(settings.credentials.clone()),
             #[cfg(feature = "rustls")]
             encryption: None,
             names: Arc::default(),
-            connect_timeout: DEFAULT_CONNECT_TIMEOUT,
-            response_timeout: DEFAULT_RESPONSE_TIMEOUT,
-            claim: DEFAULT_CLAIM,
+            settings: settings.clone(),
             format: LockFormat::default(),
-            is_read_only: false,
             has_atomic_scripts: false,
         }
     }
@@ -113,17 +102,10 @@ impl RedisConfig {
         Self { endpoint, ..self.clone() }
     }
 
-    pub(crate) fn with_timeouts(
-        self,
-        connect_timeout: Duration,
-        response_timeout: Duration,
-    ) -> Self {
-        Self { connect_timeout, response_timeout, ..self }
-    }
-
     /// Builds the TLS configuration, once for all connections.
     #[cfg(feature = "rustls")]
-    pub(crate) fn secured(self, pem: &Pem) -> StoreResult<Self> {
+    pub(crate) fn secured(self) -> StoreResult<Self> {
+        let pem = &self.settings.pem;
         let is_ours = |info: &ConnectionInfo| {
             matches!(info.addr(), ConnectionAddr::TcpTls { insecure: false, tls_params: None, .. })
         };
@@ -170,31 +152,31 @@ fn on_socket(reader: &mut Reader<'_>) -> Result<ConnectionInfo, String> {
 }
 
 #[cfg(feature = "sentinel")]
-fn under_sentinels(url: &mut StoreUrl) -> Result<RedisConfig, String> {
+fn under_sentinels(
+    url: &mut StoreUrl,
+    settings: &ConnectionSettings,
+) -> Result<RedisConfig, String> {
     let sentinels = super::sentinel::read_url(url)?;
     let names = Arc::clone(&sentinels.names);
-    Ok(RedisConfig { names, ..RedisConfig::at(Endpoint::Sentinels(sentinels)) })
+    Ok(RedisConfig { names, ..RedisConfig::at(Endpoint::Sentinels(sentinels), settings) })
 }
 
 #[cfg(not(feature = "sentinel"))]
 #[allow(clippy::needless_pass_by_ref_mut, reason = "as with the feature")]
-fn under_sentinels(url: &mut StoreUrl) -> Result<RedisConfig, String> {
+fn under_sentinels(url: &mut StoreUrl, _: &ConnectionSettings) -> Result<RedisConfig, String> {
     Err(format!("{}: URLs need the feature \"sentinel\" of distlock", url.scheme()))
 }
 
 #[cfg(test)]
 pub(crate) fn config_from_url(url: &str) -> StoreResult<RedisConfig> {
     let url = StoreUrl::parse(url).ok_or_else(|| format!("not a URL: write {FORM}"));
-    let config = url.and_then(|mut url| RedisConfig::read(&mut url));
+    let config =
+        url.and_then(|mut url| RedisConfig::read(&mut url, &ConnectionSettings::default()));
     config.map_err(StoreError::permanent)
 }
 
 const FORM: &str = "redis://[user:password@]host[:port][/database] or \
                     unix:///path[?db=..&user=..&pass=..]";
-
-const DEFAULT_CLAIM: Duration = Duration::from_millis(500);
-const DEFAULT_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-const DEFAULT_RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests {

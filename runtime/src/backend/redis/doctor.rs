@@ -55,7 +55,7 @@ impl ExaminedServer {
 
     /// Opens a RESP2 connection that lasts as long as the runtime. Checks no rights.
     pub async fn connect(&self) -> Result<MultiplexedConnection, String> {
-        let limit = self.server.config.connect_timeout;
+        let limit = self.server.config.settings.connect_timeout;
         let connecting = async {
             let mut dialed = self.server.dialer.dial_resp2(&self.found.info).await?;
             let database = self.found.info.redis_settings().db();

@@ -106,14 +106,15 @@ impl Server {
             encryption: config.encryption.clone(),
             address: None,
             last_reply: None,
-            connect_timeout: config.connect_timeout,
+            connect_timeout: config.settings.connect_timeout,
         });
         #[cfg(feature = "sentinel")]
         let primary = match &config.endpoint {
             Endpoint::Fixed(_) => None,
             Endpoint::Sentinels(sentinels) => {
                 let (sentinels, dialer) = (sentinels.clone(), dialer.clone());
-                let (connect, response) = (config.connect_timeout, config.response_timeout);
+                let (connect, response) =
+                    (config.settings.connect_timeout, config.settings.response_timeout);
                 Some(Arc::new(PrimaryWatch::new(sentinels, dialer, connect, response)))
             }
         };
@@ -179,7 +180,7 @@ impl Server {
     pub(crate) fn is_untried(&self) -> bool {
         let trust = self.trust.load(Ordering::Relaxed);
         (trust == Trust::Untried as u8 || trust == Trust::Doubted as u8)
-            && !self.config.is_read_only
+            && !self.config.settings.is_read_only
     }
 
     /// The slot for a rehearsal, if this is a node of a cluster.
@@ -209,7 +210,7 @@ impl Server {
 
     /// The settings with which scripts grant shared holds to waiters.
     pub(crate) fn admission(&self) -> Admission {
-        Admission { claim: self.config.claim, counts: !self.is(Fact::Clustered) }
+        Admission { claim: self.config.settings.claim, counts: !self.is(Fact::Clustered) }
     }
 
     /// The commands for a `call` of a `script` that may not be cached. The last gets its reply.
@@ -223,7 +224,7 @@ impl Server {
 
     /// Whether this client only reads, and may say so by `EVAL_RO`.
     pub(crate) fn has_read_only_scripts(&self) -> bool {
-        self.config.is_read_only && !self.old.load(Ordering::Relaxed)
+        self.config.settings.is_read_only && !self.old.load(Ordering::Relaxed)
     }
 
     pub(crate) fn is(&self, fact: Fact) -> bool {

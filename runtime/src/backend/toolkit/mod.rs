@@ -27,6 +27,7 @@ pub(super) mod race;
 pub(super) mod reporter;
 #[cfg(any(feature = "etcd", feature = "zookeeper"))]
 pub(crate) mod servers;
+pub(crate) mod settings;
 #[allow(dead_code, reason = "for the stores that have accounts")]
 pub(crate) mod sign_in;
 #[cfg(feature = "rustls")]

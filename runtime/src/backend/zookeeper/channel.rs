@@ -51,7 +51,7 @@ async fn with_timeout<T>(
     work: impl Future<Output = StoreResult<T>>,
     Sessions { config, last_reply, .. }: &Sessions,
 ) -> StoreResult<T> {
-    let (limit, work) = (config.response_timeout, pin!(work));
+    let (limit, work) = (config.settings.response_timeout, pin!(work));
     let (mut work, mut silent_slices) = (pin!(last_reply.noting_wakes(work)), 0);
     while silent_slices < SLICES {
         let heard_at = last_reply.at();

@@ -7,6 +7,7 @@ use percent_encoding::percent_decode_str;
 use zookeeper_client::Acls;
 
 use crate::backend::toolkit::servers::{Servers, refuse_parameters};
+use crate::backend::toolkit::settings::ConnectionSettings;
 use crate::backend::toolkit::url::{StoreUrl, includes_secret};
 
 /// How to reach the servers, and where the locks are.
@@ -21,37 +22,34 @@ pub(crate) struct ZookeeperConfig {
     pub(super) session: Duration,
     /// The highest sequence number allowed in a queue.
     pub(super) last_number: i32,
-    pub(crate) connect_timeout: Duration,
-    pub(crate) response_timeout: Duration,
+    pub(crate) settings: ConnectionSettings,
 }
 
 impl ZookeeperConfig {
     /// Reads `zookeeper://[user:password@]host[:port],.../path[?session=10s]`, or the same with
     /// `zookeepers://`.
-    pub(crate) fn read(url: &mut StoreUrl) -> Result<Self, String> {
-        Self::of_parts(url).map_err(|reason| url.unusable(&reason, FORM))
+    pub(crate) fn read(url: &mut StoreUrl, settings: &ConnectionSettings) -> Result<Self, String> {
+        Self::of_parts(url, settings).map_err(|reason| url.unusable(&reason, FORM))
     }
 
     #[cfg(test)]
     pub(crate) fn from_url(url: &str) -> Result<Self, String> {
-        Self::read(&mut StoreUrl::parse(url).unwrap())
+        Self::read(&mut StoreUrl::parse(url).unwrap(), &ConnectionSettings::default())
     }
 
-    fn of_parts(url: &mut StoreUrl) -> Result<Self, String> {
+    fn of_parts(url: &mut StoreUrl, settings: &ConnectionSettings) -> Result<Self, String> {
         let port = if url.scheme() == "zookeepers" { DEFAULT_TLS_PORT } else { DEFAULT_PORT };
         let servers = Servers::read(url, "ZooKeeper", port)?;
         let session_text = url.take("session")?;
         // First, since what looks like `session` may be a piece of another parameter's secret.
         refuse_parameters(url)?;
-        let timeout = Duration::from_secs(1);
         Ok(Self {
             servers,
             root: root(url.encoded_path())?,
             digest: url.encoded_login().map(digest).transpose()?,
             session: session_text.map_or(Ok(DEFAULT_SESSION), |text| session(&text))?,
             last_number: LAST_NUMBER,
-            connect_timeout: timeout,
-            response_timeout: timeout,
+            settings: settings.clone(),
         })
     }
 

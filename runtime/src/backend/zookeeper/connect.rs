@@ -15,7 +15,7 @@ use crate::util::timeout::each_trip_within;
 
 /// Must be called on the session's thread.
 pub(super) async fn connect(config: &Arc<ZookeeperConfig>) -> StoreResult<Client> {
-    let limit = config.connect_timeout;
+    let limit = config.settings.connect_timeout;
     let client = each_trip_within(limit, pin!(greet(config))).await.ok_or_else(|| {
         let advice = tls_advice(config);
         StoreError::unavailable(format!("{config:?} did not answer within {limit:?}{advice}"))
@@ -82,7 +82,7 @@ async fn close(client: Client, config: &ZookeeperConfig) {
     drop(client);
     let closed = async { while !states.changed().await.is_terminated() {} };
     // Without a reply, the session expires by itself.
-    let _ = timeout(config.response_timeout, closed).await;
+    let _ = timeout(config.settings.response_timeout, closed).await;
 }
 
 fn explain(error: &Error, config: &ZookeeperConfig) -> StoreError {

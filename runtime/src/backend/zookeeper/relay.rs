@@ -125,7 +125,8 @@ impl Route {
         let servers = &self.config.servers;
         let ask = |server| ask_role(&self.config, server);
         let first = self.next_host.fetch_add(1, Relaxed);
-        let server = servers.first_to_answer(first, self.config.connect_timeout, ask).await?;
+        let server =
+            servers.first_to_answer(first, self.config.settings.connect_timeout, ask).await?;
         if let Some(at) = servers.hosts.iter().position(|host| *host == server.host) {
             self.next_host.store(at + 1, Relaxed);
         }

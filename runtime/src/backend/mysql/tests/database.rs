@@ -10,6 +10,7 @@ use testkit::{MariadbServer, Rows, mysql_query as run};
 use crate::backend::Backend;
 use crate::backend::contract::TestStore;
 use crate::backend::mysql::{MysqlBackend, MysqlConfig};
+use crate::backend::toolkit::settings::ConnectionSettings;
 
 /// A separate database for one test.
 pub(crate) struct Database {
@@ -87,7 +88,8 @@ impl Database {
 
     pub(super) fn config(&self) -> MysqlConfig {
         let timeout = Duration::from_secs(10);
-        MysqlConfig::from_text(&self.url).unwrap().with_timeouts(timeout, timeout)
+        let settings = ConnectionSettings::with_timeouts(timeout);
+        MysqlConfig { settings, ..MysqlConfig::from_text(&self.url).unwrap() }
     }
 }
 

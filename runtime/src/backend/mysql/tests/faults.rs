@@ -160,7 +160,8 @@ async fn a_row_that_somebody_keeps_locked_holds_up_no_other_renewal() {
 #[tokio::test]
 async fn a_row_that_stays_locked_fails_the_request_but_not_the_connection() {
     let database = Database::new();
-    let config = MysqlConfig { response_timeout: Duration::from_secs(4), ..database.config() };
+    let mut config = database.config();
+    config.settings.response_timeout = Duration::from_secs(4);
     let channel = MysqlBackend::new(config).open().await.unwrap();
     let ours = lock("k", "ours");
     hold(&*channel, &ours).await;

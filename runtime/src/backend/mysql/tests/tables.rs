@@ -123,8 +123,8 @@ async fn no_text_of_a_caller_stands_in_a_statement() {
 async fn a_wrong_password_is_refused_and_not_shown() {
     let database = Database::new();
     let url = database.as_user(&[]).url().replace("its%20secret", "guessed");
-    let timeout = database.config().connect_timeout;
-    let config = MysqlConfig::from_text(&url).unwrap().with_timeouts(timeout, timeout);
+    let settings = database.config().settings;
+    let config = MysqlConfig { settings, ..MysqlConfig::from_text(&url).unwrap() };
     let backend = MysqlBackend::new(config);
     let error = backend.open().await.unwrap_err();
     assert_eq!(error.kind, StoreErrorKind::Permanent, "{error}");

@@ -11,6 +11,7 @@ use super::call::owner;
 use super::{PostgresBackend, PostgresConfig, migrate};
 use crate::backend::Backend;
 use crate::backend::contract::{CLAIM, Contender, TestStore};
+use crate::backend::toolkit::settings::ConnectionSettings;
 use crate::backend::toolkit::url::StoreUrl;
 
 mod groups;
@@ -105,12 +106,14 @@ async fn session(url: &str) -> tokio_postgres::Client {
 }
 
 fn parsed(url: &str) -> Result<PostgresConfig, String> {
-    PostgresConfig::from_url(&mut StoreUrl::parse(url).unwrap())
+    PostgresConfig::from_url(&mut StoreUrl::parse(url).unwrap(), &ConnectionSettings::default())
 }
 
 /// The settings of `url`, with timeouts and a time to confirm grants that are longer than the
 /// busiest machine needs.
 fn patient(url: &str) -> PostgresConfig {
     let (config, timeout) = (parsed(url).unwrap(), Duration::from_secs(20));
-    PostgresConfig { connect_timeout: timeout, response_timeout: timeout, claim: CLAIM, ..config }
+    let settings =
+        ConnectionSettings { claim: CLAIM, ..ConnectionSettings::with_timeouts(timeout) };
+    PostgresConfig { settings, ..config }
 }

@@ -3,6 +3,7 @@
 use tokio_postgres::config::SslMode;
 
 use super::*;
+use crate::backend::toolkit::settings::ConnectionSettings;
 
 fn names(url: &str) -> Vec<String> {
     let config = parsed(url).unwrap();
@@ -11,7 +12,7 @@ fn names(url: &str) -> Vec<String> {
 
 fn ignored(url: &str) -> Vec<String> {
     let mut url = StoreUrl::parse(url).unwrap();
-    PostgresConfig::from_url(&mut url).unwrap();
+    PostgresConfig::from_url(&mut url, &ConnectionSettings::default()).unwrap();
     url.ignored()
 }
 

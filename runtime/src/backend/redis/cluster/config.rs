@@ -6,6 +6,7 @@ use super::topology::Address;
 use crate::backend::redis::config::RedisConfig;
 use crate::backend::redis::endpoint::Endpoint;
 use crate::backend::redis::url::{PORT, Reader, address, info};
+use crate::backend::toolkit::settings::ConnectionSettings;
 use crate::backend::toolkit::url::StoreUrl;
 
 /// How to reach a cluster.
@@ -22,7 +23,7 @@ pub(crate) struct ClusterConfig {
 }
 
 impl ClusterConfig {
-    pub(crate) fn read(url: &mut StoreUrl) -> Result<Self, String> {
+    pub(crate) fn read(url: &mut StoreUrl, settings: &ConnectionSettings) -> Result<Self, String> {
         let mut reader = Reader { url, form: FORM };
         let hosts = reader.hosts(PORT)?;
         // Messages name the nodes, which would be pieces of a password.
@@ -30,8 +31,8 @@ impl ClusterConfig {
             return Err(reader.unusable("it has an @ after its hosts"));
         }
         let path = reader.url.encoded_path().to_owned();
-        let settings = reader.login()?.set_db(reader.database(&path, "hosts")?);
-        let first = info(address(hosts[0].clone(), reader.has_tls()?), settings);
+        let login = reader.login()?.set_db(reader.database(&path, "hosts")?);
+        let first = info(address(hosts[0].clone(), reader.has_tls()?), login);
         reader.take_protocol();
         let has_atomic_scripts = reader.has_atomic_scripts()?;
         let names = hosts.iter().map(|host| host.name.clone()).collect();
@@ -39,7 +40,7 @@ impl ClusterConfig {
             node: RedisConfig {
                 names,
                 has_atomic_scripts,
-                ..RedisConfig::at(Endpoint::Fixed(first))
+                ..RedisConfig::at(Endpoint::Fixed(first), settings)
             },
             seeds: hosts.iter().map(|host| Address::new(&host.name, host.port)).collect(),
             subscribed_for: SUBSCRIBED_FOR,
@@ -55,7 +56,7 @@ impl ClusterConfig {
 
 #[cfg(test)]
 pub(crate) fn cluster_from_url(url: &str) -> Result<ClusterConfig, String> {
-    ClusterConfig::read(&mut StoreUrl::parse(url).expect("a URL"))
+    ClusterConfig::read(&mut StoreUrl::parse(url).expect("a URL"), &ConnectionSettings::default())
 }
 
 const SUBSCRIBED_FOR: Duration = Duration::from_secs(30);

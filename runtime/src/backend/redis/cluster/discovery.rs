@@ -215,7 +215,7 @@ async fn ask_node(connections: &Arc<NodeConnections>, address: Address) -> Store
     let mut redis = connections.get(&address, Purpose::Requests).await?.redis();
     let mut command = redis::cmd("CLUSTER");
     command.arg("SLOTS");
-    let limit = connections.cluster().config().node.response_timeout;
+    let limit = connections.cluster().config().node.settings.response_timeout;
     let reply = match within(limit, pin!(redis.send_packed_command(&command))).await {
         Some(reply) => reply.and_then(Value::extract_error),
         None => {

@@ -176,13 +176,13 @@ impl ClusterRouter {
 
     /// The claim for contenders that are admitted to a group.
     pub(super) fn admission(&self) -> Admission {
-        Admission { claim: self.nodes.cluster().config().node.claim, counts: false }
+        Admission { claim: self.nodes.cluster().config().node.settings.claim, counts: false }
     }
 
     /// The timeout for connecting to a node and following redirects.
     fn search_limit(&self) -> Duration {
         let config = &self.nodes.cluster().config().node;
-        config.connect_timeout + config.response_timeout + READING_TIME
+        config.settings.connect_timeout + config.settings.response_timeout + READING_TIME
     }
 
     /// Bounds the time of several steps. That is no outage: a silent node fails its step sooner.
@@ -190,7 +190,8 @@ impl ClusterRouter {
         &self,
         steps: impl Future<Output = Result<T, RouteError>>,
     ) -> Result<T, RouteError> {
-        let limit = self.nodes.cluster().config().node.response_timeout + self.search_limit();
+        let limit =
+            self.nodes.cluster().config().node.settings.response_timeout + self.search_limit();
         // Boxed, so that this rare path does not enlarge every request's future.
         let mut steps = Box::pin(steps);
         within(limit, steps.as_mut()).await.unwrap_or_else(|| {

@@ -171,7 +171,11 @@ impl ClusterState {
         nodes: Vec<Address>,
         ask: impl Fn(Address) -> F,
     ) -> StoreResult<T> {
-        first_node(nodes.into_iter().map(ask).collect(), self.config().node.connect_timeout).await
+        first_node(
+            nodes.into_iter().map(ask).collect(),
+            self.config().node.settings.connect_timeout,
+        )
+        .await
     }
 
     pub(super) fn messages(&self) -> Messages {

@@ -248,7 +248,7 @@ impl Node {
         let mut command = redis::cmd(word);
         command.arg(&**channel);
         let mut redis = self.connection.redis();
-        let limit = self.connection.server.config.response_timeout;
+        let limit = self.connection.server.config.settings.response_timeout;
         let Some(reply) = within(limit, pin!(redis.send_packed_command(&command))).await else {
             state.close("the server did not confirm a subscription in time");
             let text =

@@ -98,8 +98,8 @@ async fn a_silent_node_spoils_no_renewal_of_the_others() {
     let cluster = Visit::of_new_cluster();
     let mut config = cluster_from_url(&cluster.url()).unwrap();
     // The nodes that answer have the same timeouts, so these must outlast a stall.
-    config.node.response_timeout = Duration::from_millis(1_200);
-    config.node.connect_timeout = Duration::from_millis(1_200);
+    config.node.settings.response_timeout = Duration::from_millis(1_200);
+    config.node.settings.connect_timeout = Duration::from_millis(1_200);
     let backend = ClusterBackend::new(config);
     let channel = backend.open().await.unwrap();
     let locks = [0, 1, 2].map(|index| lock_at(index, "ours"));

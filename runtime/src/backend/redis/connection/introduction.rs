@@ -68,7 +68,7 @@ pub(super) async fn introduce(
         );
         return Err(StoreError::permanent(text));
     }
-    if greeting.is_garnet && !server.config.is_read_only {
+    if greeting.is_garnet && !server.config.settings.is_read_only {
         if !server.config.has_atomic_scripts {
             return Err(not_atomic(address));
         }
@@ -121,7 +121,7 @@ pub(super) async fn introduce(
         server.note_eviction(evicting_policy(memory));
     }
     if let [.., in_full, by_hash] = to(&asked.rights) {
-        let rights = if server.config.is_read_only {
+        let rights = if server.config.settings.is_read_only {
             Rights::read_for_looking(in_full, address)?
         } else {
             Rights::read(in_full, by_hash, address)?
@@ -199,7 +199,7 @@ impl Questions {
         if takes_any && !server.is(Fact::AskedForEviction) {
             asked.eviction = asked.add([redis::cmd("INFO").arg("memory").take()]);
         }
-        if is_first && !server.config.is_read_only || server.is_untried() {
+        if is_first && !server.config.settings.is_read_only || server.is_untried() {
             asked.rehearsal = asked.add(rehearsal::questions(server));
         }
         asked

@@ -244,7 +244,8 @@ impl Connection {
             return false;
         }
         let now = Clock::Boot.now();
-        now.since(*self.refusing_since.get_or_init(|| now)) >= self.server.config.response_timeout
+        now.since(*self.refusing_since.get_or_init(|| now))
+            >= self.server.config.settings.response_timeout
     }
 
     /// Whether it can and must be asked if it is a primary. A cluster's replicas redirect requests.

@@ -42,7 +42,7 @@ pub(crate) async fn open(
     owner: Arc<dyn Owner>,
     channels: &[&str],
 ) -> StoreResult<Opened> {
-    let limit = server.config.connect_timeout;
+    let limit = server.config.settings.connect_timeout;
     let mut known = None;
     // When a replica was first reached, and the error for that.
     let replica = &OnceLock::new();
@@ -87,7 +87,7 @@ async fn attempt(
     channels: &[&str],
     address: Option<SocketAddr>,
 ) -> StoreResult<Option<Opened>> {
-    let in_flight = InFlight::new(server.config.response_timeout);
+    let in_flight = InFlight::new(server.config.settings.response_timeout);
     let state = Arc::new(ConnectionState::new(found, Arc::clone(owner), in_flight));
     let mut dialer = server.dialer.clone();
     dialer.sockets.address = address;
@@ -131,7 +131,7 @@ fn no_primary(found: &FoundServer) -> StoreError {
 }
 
 fn timed_out(server: &Server, found: Option<&FoundServer>) -> StoreError {
-    let limit = server.config.connect_timeout;
+    let limit = server.config.settings.connect_timeout;
     let address = found.map_or(&server.name, |found| &found.address);
     // A plaintext server takes a TLS handshake for an incomplete command, and waits for the rest.
     let is_tls = found.is_some_and(|found| matches!(found.info.addr(), TcpTls { .. }));

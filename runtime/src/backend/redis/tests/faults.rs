@@ -14,7 +14,7 @@ use crate::util::instance::Instance;
 async fn a_refused_port_is_unavailable_at_once() {
     let address = format!("127.0.0.1:{}", closed_port());
     let mut config = config_from_url(&format!("redis://{address}")).unwrap();
-    config.connect_timeout = 10 * SLACK;
+    config.settings.connect_timeout = 10 * SLACK;
     let started = Instant::now();
     let error = RedisBackend::new(config).open().await.unwrap_err();
     assert_eq!(error.kind, StoreErrorKind::Unavailable);
@@ -28,8 +28,8 @@ async fn a_server_that_never_answers_costs_the_connect_time_out() {
     let url = format!("redis://{}", listener.local_addr().unwrap());
     // Use a timeout other than the default, to show that the setting takes effect.
     let mut config = config_from_url(&url).unwrap();
-    let limit = 2 * config.connect_timeout;
-    config.connect_timeout = limit;
+    let limit = 2 * config.settings.connect_timeout;
+    config.settings.connect_timeout = limit;
     let backend = RedisBackend::new(config);
     let event_log = Arc::downgrade(&Contender::event_log()) as Weak<dyn Events>;
     let started = Instant::now();

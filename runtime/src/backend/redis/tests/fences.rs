@@ -146,7 +146,7 @@ async fn without_the_right_to_issue_a_token_nothing_is_taken() {
 async fn a_token_in_two_steps_ends_within_two_timeouts() {
     let server = RedisServer::start();
     let mut config = server.config();
-    config.response_timeout = Duration::from_secs(3);
+    config.settings.response_timeout = Duration::from_secs(3);
     let channel = RedisBackend::new(config).open().await.unwrap();
     let mut pausing = std::net::TcpStream::connect(server.address()).unwrap();
     // Wait until the server has accepted this connection.

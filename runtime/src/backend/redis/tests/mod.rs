@@ -64,7 +64,7 @@ fn backend_at(url: &str) -> RedisBackend {
 
 /// A backend with a short response timeout, for tests that silence the server.
 fn impatient(mut config: RedisConfig, timeout: Duration) -> RedisBackend {
-    config.response_timeout = timeout;
+    config.settings.response_timeout = timeout;
     RedisBackend::new(config)
 }
 
