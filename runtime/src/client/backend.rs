@@ -206,7 +206,8 @@ impl StoreSettings {
                 .map_err(|it| LockError::config(it.to_string()));
             #[cfg(not(feature = "rustls"))]
             return Err(LockError::config(format!(
-                "{secure}: URLs need the feature \"tls\", \"tls-ring\" or \"tls-aws-lc-rs\" of distlock"
+                "{secure}: URLs need {}",
+                crate::backend::toolkit::tls_parameters::TLS_FEATURES
             )));
         }
         #[cfg(feature = "rustls")]

@@ -11,6 +11,7 @@ use super::tls::Encryption;
 use super::url::{Address, Place};
 use crate::backend::toolkit::settings::ConnectionSettings;
 use crate::backend::toolkit::sign_in::SignIn;
+use crate::backend::toolkit::tls_parameters::TLS_FEATURES;
 use crate::backend::toolkit::url::StoreUrl;
 
 /// How to reach a database.
@@ -36,9 +37,8 @@ impl MysqlConfig {
         settings: &ConnectionSettings,
     ) -> Result<Self, String> {
         let Address { place, database, login, tls } = Address::read(url)?;
-        #[cfg(not(feature = "rustls"))]
-        if tls.is_some() {
-            return Err("TLS in a mysql: URL needs the feature \"tls\", \"tls-ring\" or \"tls-aws-lc-rs\" of distlock".to_owned());
+        if tls.is_some() && !cfg!(feature = "rustls") {
+            return Err(format!("TLS in a mysql: URL needs {TLS_FEATURES}"));
         }
         // The last three save the driver from asking the server for values that do not matter here.
         let server = OptsBuilder::default()

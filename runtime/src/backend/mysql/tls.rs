@@ -5,7 +5,6 @@ use tokio_rustls::rustls::RootCertStore;
 use tokio_rustls::rustls::crypto::CryptoProvider;
 
 use super::url::TlsRequest;
-use crate::backend::toolkit::certificates::{read_client, read_pem};
 use crate::backend::toolkit::tls::{AskClientCert, ClientPem, Pem, Tls, ask_client, provider};
 use crate::backend::{StoreError, StoreResult};
 
@@ -20,25 +19,12 @@ pub(super) struct Encryption {
 impl Encryption {
     /// Joins what the URL asks for and what the builder was `given`.
     pub(super) fn new(request: Option<TlsRequest>, given: &Pem) -> Result<Option<Self>, String> {
-        let Some(TlsRequest { is_optional, root_file, client_files }) = request else {
+        let Some(TlsRequest { is_optional, files }) = request else {
             let text =
                 "certificates are set, but the URL does not enable TLS: add ?ssl-mode=REQUIRED";
             return if given.is_empty() { Ok(None) } else { Err(text.to_owned()) };
         };
-        let mut pem = given.clone();
-        if let Some(file) = root_file
-            && pem.root.replace(read_pem("ssl-ca", &file)?).is_some()
-        {
-            return Err("both ssl-ca in the URL and tls_root_cert are set: remove one".to_owned());
-        }
-        if let Some((chain, key)) = client_files {
-            if pem.client.is_some() || pem.ask_client.is_some() {
-                return Err(
-                    "both ssl-cert in the URL and tls_client_cert are set: remove one".to_owned()
-                );
-            }
-            read_client(&mut pem, ("ssl-cert", chain), ("ssl-key", key))?;
-        }
+        let pem = files.added_to(given.clone())?;
         // The driver would report a bad certificate only when it connects.
         Tls::new(&pem).map_err(|error| error.to_string())?;
         let roots = pem.root.map_or_else(machine_roots, |root| vec![root.to_vec()]);

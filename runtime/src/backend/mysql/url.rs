@@ -2,6 +2,7 @@
 
 use percent_encoding::percent_decode_str;
 
+use crate::backend::toolkit::tls_parameters::{CertificateFiles, PemFile, is_about_tls};
 use crate::backend::toolkit::url::{Host, Login, StoreUrl};
 
 /// What a URL says.
@@ -18,13 +19,12 @@ pub(super) enum Place {
 }
 
 /// How a URL asks for TLS. The server's certificate is checked in any case.
-#[derive(Debug, Default, PartialEq, Eq)]
+#[cfg_attr(test, derive(Debug, Default, PartialEq))]
+#[cfg_attr(not(feature = "rustls"), allow(dead_code))]
 pub(super) struct TlsRequest {
     /// Whether a server that offers no TLS is used without it.
     pub(super) is_optional: bool,
-    pub(super) root_file: Option<String>,
-    /// The files of the client's certificate and of its key.
-    pub(super) client_files: Option<(String, String)>,
+    pub(super) files: CertificateFiles,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -105,13 +105,15 @@ fn tls(url: &mut StoreUrl) -> Result<Option<TlsRequest>, String> {
         }
     }
     let root = take(url, &["sslca", "sslrootcert", "serversslcert"]);
-    let (root_file, client_files) = match (root, take(url, &["sslcert"]), take(url, &["sslkey"])) {
-        (root, Some(certificate), Some(key)) => (root, Some((certificate, key))),
+    let (root, chain, key) = match (root, take(url, &["sslcert"]), take(url, &["sslkey"])) {
+        all @ (_, Some(_), Some(_)) => all,
         // For Prisma, `sslcert` is the authority.
-        (root, None, None) | (None, root, None) => (root, None),
+        (root, None, None) | (None, root, None) => (root, None, None),
         _ => return Err("it has only one of ssl-cert and ssl-key".to_owned()),
     };
-    let has_files = root_file.is_some() || client_files.is_some();
+    let client = PemFile::at("ssl-cert", chain).zip(PemFile::at("ssl-key", key));
+    let files = CertificateFiles { root: PemFile::at("ssl-ca", root), client };
+    let has_files = !files.is_empty();
     let is_optional = match (mode, has_files) {
         (None | Some(TlsMode::Disabled), false) => return Ok(None),
         (Some(TlsMode::Disabled), true) => {
@@ -119,7 +121,7 @@ fn tls(url: &mut StoreUrl) -> Result<Option<TlsRequest>, String> {
         }
         (mode, _) => mode == Some(TlsMode::Preferred),
     };
-    Ok(Some(TlsRequest { is_optional, root_file, client_files }))
+    Ok(Some(TlsRequest { is_optional, files }))
 }
 
 fn tls_mode(value: &str) -> Option<TlsMode> {
@@ -149,7 +151,8 @@ fn tls_mode(value: &str) -> Option<TlsMode> {
 fn refuse_unknown(url: &StoreUrl) -> Result<(), String> {
     let matters = |name: &str| {
         let name = plain(name);
-        let is_of_tls = ["ssl", "tls", "truststore", "keystore"].iter().any(|it| name.contains(it));
+        let is_of_tls =
+            is_about_tls(&name) || name.contains("truststore") || name.contains("keystore");
         is_of_tls && !TLS_CHECKS.contains(&&*name) || PLACES.contains(&&*name)
     };
     if !url.untaken().any(|(name, _)| matters(name)) {

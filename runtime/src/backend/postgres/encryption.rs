@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use tokio_postgres::Config;
 use tokio_postgres::config::{ChannelBinding, SslMode, SslNegotiation};
 
+use crate::backend::toolkit::tls_parameters::{CertificateFiles, PemFile, TLS_FEATURES};
 use crate::backend::toolkit::url::StoreUrl;
 
 #[derive(Clone)]
@@ -16,20 +17,9 @@ pub(super) struct Encryption {
     is_unset: bool,
     pub(super) negotiation: SslNegotiation,
     binding: ChannelBinding,
-    /// Whether any certificate from `root` will do, whichever host it names.
+    /// Whether any certificate from the root in `files` will do, whichever host it names.
     pub(super) trusts_any_host: bool,
-    pub(super) root: Option<PemFile>,
-    /// The client's certificate and its key.
-    pub(super) client: Option<(PemFile, PemFile)>,
-}
-
-/// A file that the URL names.
-#[derive(Clone)]
-#[cfg_attr(not(feature = "rustls"), expect(dead_code))]
-pub(super) struct PemFile {
-    pub(super) parameter: &'static str,
-    /// No message shows it: somebody may have pasted the key itself.
-    pub(super) path: String,
+    pub(super) files: CertificateFiles,
 }
 
 impl Encryption {
@@ -39,8 +29,7 @@ impl Encryption {
         negotiation: SslNegotiation::Postgres,
         binding: ChannelBinding::Disable,
         trusts_any_host: false,
-        root: None,
-        client: None,
+        files: CertificateFiles { root: None, client: None },
     };
 
     pub(super) fn from_url(url: &mut StoreUrl) -> Result<Self, String> {
@@ -77,16 +66,14 @@ impl Encryption {
             None => SslMode::Disable,
         };
         if mode != SslMode::Disable && !cfg!(feature = "rustls") {
-            return Err(
-                "this postgres: URL asks for TLS, which needs the feature \"tls\", \"tls-ring\" or \"tls-aws-lc-rs\" of distlock"
-                    .to_owned(),
-            );
+            return Err(format!("this postgres: URL asks for TLS, which needs {TLS_FEATURES}"));
         }
         let root = root.filter(|root| root.path != "system");
         // Never with the machine's authorities, which issue certificates to anybody.
         let trusts_any_host = root.is_some() && written.as_deref() == Some("verify-ca");
         let is_unset = mode == SslMode::Disable && !has_switch;
-        Ok(Self { mode, is_unset, negotiation, binding, trusts_any_host, root, client })
+        let files = CertificateFiles { root, client };
+        Ok(Self { mode, is_unset, negotiation, binding, trusts_any_host, files })
     }
 
     /// Whether traffic to `address` crosses a network in the clear, though nobody chose that. With
@@ -174,8 +161,7 @@ fn client_files(url: &mut StoreUrl) -> Result<Option<(PemFile, PemFile)>, String
 }
 
 fn file(url: &mut StoreUrl, names: &[&'static str]) -> Result<Option<PemFile>, String> {
-    let path = take_any(url, names)?.filter(|path| !path.is_empty());
-    Ok(path.map(|path| PemFile { parameter: names[0], path }))
+    Ok(PemFile::at(names[0], take_any(url, names)?.filter(|path| !path.is_empty())))
 }
 
 /// The value of a parameter that has several spellings.

@@ -14,9 +14,7 @@ use tokio_postgres::tls::{ChannelBinding, MakeTlsConnect, TlsConnect, TlsStream}
 
 use super::binding::end_point;
 use super::config::{PostgresConfig, Server};
-use super::encryption::Encryption;
-use crate::backend::toolkit::certificates::{read_client, read_pem};
-use crate::backend::toolkit::tls::{self, Pem, Tls};
+use crate::backend::toolkit::tls::{self, Tls};
 use crate::backend::{BoxFuture, StoreError};
 
 /// Encrypts connections with the settings of a client, if it has any.
@@ -41,8 +39,8 @@ impl PostgresConfig {
             return if pem.is_empty() { Ok(self) } else { Err(text.to_owned()) };
         }
         let encryption = &self.encryption;
-        let mut tls = Tls::new(&with_files(pem, encryption)?).map_err(|error| {
-            if encryption.root.is_none() && encryption.client.is_none() {
+        let mut tls = Tls::new(&encryption.files.added_to(pem.clone())?).map_err(|error| {
+            if encryption.files.is_empty() {
                 return error.to_string();
             }
             format!("{error} (in a URL, that is sslrootcert, or sslcert and sslkey)")
@@ -119,26 +117,4 @@ impl AsyncWrite for Encrypted {
 /// Explains a TLS error from the database `name`. Returns `None` for other errors.
 pub(super) fn explain(error: &tokio_postgres::Error, name: &str) -> Option<StoreError> {
     tls::explain(error.source()?.downcast_ref()?, &format!("postgres at {name}"))
-}
-
-/// The builder's certificates, and those in the files that the URL names.
-fn with_files(builders: &Pem, encryption: &Encryption) -> Result<Pem, String> {
-    let mut pem = builders.clone();
-    if let Some(root) = &encryption.root {
-        if pem.root.is_some() {
-            return Err(
-                "both sslrootcert in the URL and tls_root_cert are set: remove one".to_owned()
-            );
-        }
-        pem.root = Some(read_pem(root.parameter, &root.path)?);
-    }
-    if let Some((chain, key)) = encryption.client.clone() {
-        if pem.client.is_some() || pem.ask_client.is_some() {
-            return Err(
-                "both sslcert in the URL and tls_client_cert are set: remove one".to_owned()
-            );
-        }
-        read_client(&mut pem, (chain.parameter, chain.path), (key.parameter, key.path))?;
-    }
-    Ok(pem)
 }

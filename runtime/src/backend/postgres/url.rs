@@ -10,6 +10,7 @@ use super::config::{PostgresConfig, Server};
 use super::encryption::Encryption;
 use crate::backend::toolkit::settings::ConnectionSettings;
 use crate::backend::toolkit::sign_in::SignIn;
+use crate::backend::toolkit::tls_parameters::is_about_tls;
 use crate::backend::toolkit::url::{Host, StoreUrl};
 
 impl PostgresConfig {
@@ -178,8 +179,7 @@ fn refuse_unsupported(url: &StoreUrl) -> Result<(), String> {
         if let Some((_, remedy)) = UNSUPPORTED.iter().find(|(names, _)| names.contains(&&*name)) {
             return Err(format!("{written} in a postgres: URL is not supported: {remedy}"));
         }
-        let is_about_tls = name.contains("ssl") || name.contains("tls");
-        if is_about_tls && !Encryption::may_ignore(written) {
+        if is_about_tls(&name) && !Encryption::may_ignore(written) {
             let may_show = url.ignored().iter().any(|shown| shown == written);
             return Err(format!(
                 "{} in a postgres: URL is not supported: TLS is set by sslmode, sslrootcert, \

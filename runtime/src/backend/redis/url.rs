@@ -9,6 +9,7 @@ use std::time::Duration;
 use redis::io::tcp::socket2::TcpKeepalive;
 use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo, RedisConnectionInfo};
 
+use crate::backend::toolkit::tls_parameters::{TLS_FEATURES, is_about_tls};
 use crate::backend::toolkit::url::{Host, StoreUrl};
 
 /// Reads the parts of one URL. Its errors are whole messages.
@@ -103,9 +104,7 @@ impl Reader<'_> {
         }
         // Who writes `ssl_cert_reqs=required` or `requireSSL=true` believes that the line is encrypted.
         let is_detail = |name: &str| {
-            (name.contains("ssl") || name.contains("tls"))
-                && !SWITCHES.contains(&name)
-                && !name.starts_with("sentin")
+            is_about_tls(name) && !SWITCHES.contains(&name) && !name.starts_with("sentin")
         };
         let meant =
             self.untaken(is_detail).into_iter().find(|(name, value)| !turns_off(name, value));
@@ -123,9 +122,7 @@ impl Reader<'_> {
         }
         if has_tls && !cfg!(feature = "rustls") {
             let (scheme, how) = (self.url.scheme(), if by_scheme { "" } else { " with ssl=true" });
-            return Err(format!(
-                "{scheme}: URLs{how} need the feature \"tls\", \"tls-ring\" or \"tls-aws-lc-rs\" of distlock"
-            ));
+            return Err(format!("{scheme}: URLs{how} need {TLS_FEATURES}"));
         }
         Ok(has_tls)
     }

@@ -10,8 +10,6 @@ mod any_host;
 pub(super) mod batch;
 #[cfg(any(feature = "etcd", feature = "mysql", feature = "postgres"))]
 pub(super) mod bytes;
-#[cfg(feature = "rustls")]
-pub(crate) mod certificates;
 pub(crate) mod credentials;
 #[cfg(any(
     feature = "etcd",
@@ -32,4 +30,5 @@ pub(crate) mod settings;
 pub(crate) mod sign_in;
 #[cfg(feature = "rustls")]
 pub(crate) mod tls;
+pub(crate) mod tls_parameters;
 pub(crate) mod url;

@@ -29,7 +29,7 @@ impl ConnectionSettings {
     #[cfg_attr(not(feature = "rustls"), allow(unused_variables, clippy::needless_pass_by_ref_mut))]
     pub(crate) fn with_certificates_of(self, url: &mut StoreUrl) -> Result<Self, String> {
         #[cfg(feature = "rustls")]
-        return Ok(Self { pem: super::certificates::of_url(url, self.pem)?, ..self });
+        return Ok(Self { pem: super::tls_parameters::take_certificates(url, self.pem)?, ..self });
         #[cfg(not(feature = "rustls"))]
         Ok(self)
     }
