@@ -16,8 +16,9 @@ use self::grants::{Grants, SHORTEST_LEASE};
 use self::listener::Listener;
 use self::members::Members;
 use self::requests::Requests;
-use super::toolkit::per_runtime::{PerRuntime, current_runtime};
-use super::{Backend, BoxFuture, Capabilities, Channel, Events, StoreError, StoreResult};
+use super::toolkit::per_runtime::{Connect, Opened, PerRuntime};
+use super::toolkit::reporter::Reporter;
+use super::{Capabilities, Events, StoreError, StoreResult};
 use crate::util::timeout::each_trip_within;
 
 mod admin;
@@ -39,26 +40,23 @@ mod status;
 pub(crate) mod tests;
 mod wire;
 
+pub(crate) type EtcdBackend = PerRuntime<Etcd>;
+
 /// A cluster as one client sees it.
 #[derive(Debug)]
-pub(crate) struct EtcdBackend {
-    members: Arc<Members>,
+pub(crate) struct Etcd {
+    members: Members,
     grants: Arc<Grants>,
-    channels: PerRuntime<EtcdChannel>,
 }
 
 impl EtcdBackend {
     /// Creates the backend without connecting.
     pub(crate) fn new(config: EtcdConfig) -> Self {
-        Self {
-            members: Arc::new(Members::new(config)),
-            grants: Arc::default(),
-            channels: PerRuntime::default(),
-        }
+        Self::of(Etcd { members: Members::new(config), grants: Arc::default() })
     }
 }
 
-impl Backend for EtcdBackend {
+impl Connect for Etcd {
     fn capabilities(&self) -> Capabilities {
         Capabilities {
             shared: Err("etcd does not support shared or limited locks: use Redis or PostgreSQL"),
@@ -72,41 +70,31 @@ impl Backend for EtcdBackend {
         }
     }
 
-    fn channel(&self) -> Option<Arc<dyn Channel>> {
-        Some(self.channels.current()?)
-    }
-
-    fn open(&self) -> BoxFuture<StoreResult<Arc<dyn Channel>>> {
-        let (members, grants) = (Arc::clone(&self.members), Arc::clone(&self.grants));
-        let opening = self.channels.open(|reporter| async move {
-            let session = Arc::new(members.connect().await?);
-            let closed = session.closed().clone();
-            tokio::spawn(async move {
-                closed.wait().await;
-                reporter.closed();
-            });
-            Ok(Arc::new(EtcdChannel::new(Requests { session, grants }, None)))
+    async fn connect(&self, reporter: Reporter) -> Opened {
+        let requests = self.new_session().await?;
+        let closed = requests.session.closed().clone();
+        tokio::spawn(async move {
+            closed.wait().await;
+            reporter.closed();
         });
-        Box::pin(async move { Ok(opening.await? as _) })
+        Ok(Arc::new(EtcdChannel::new(requests, None)))
     }
 
-    fn open_listening(&self, events: Weak<dyn Events>) -> BoxFuture<StoreResult<Arc<dyn Channel>>> {
-        let (members, grants) = (Arc::clone(&self.members), Arc::clone(&self.grants));
-        Box::pin(async move {
-            current_runtime()?;
-            let limit = members.config().settings.connect_timeout;
-            let requests = Requests { session: Arc::new(members.connect().await?), grants };
-            let opening = pin!(Listener::open(requests.clone(), events));
-            let listener = each_trip_within(limit, opening).await.unwrap_or_else(|| {
-                let text = format!("etcd did not confirm a watch within {limit:?}");
-                Err(StoreError::unavailable(text))
-            })?;
-            let listener = tokio::spawn(listener.run()).abort_handle();
-            Ok(Arc::new(EtcdChannel::new(requests, Some(listener))) as Arc<dyn Channel>)
-        })
+    async fn open_listening(&self, events: Weak<dyn Events>) -> Opened {
+        let limit = self.members.config().settings.connect_timeout;
+        let requests = self.new_session().await?;
+        let opening = pin!(Listener::open(requests.clone(), events));
+        let listener = each_trip_within(limit, opening).await.unwrap_or_else(|| {
+            Err(StoreError::unavailable(format!("etcd did not confirm a watch within {limit:?}")))
+        })?;
+        let listener = tokio::spawn(listener.run()).abort_handle();
+        Ok(Arc::new(EtcdChannel::new(requests, Some(listener))))
     }
+}
 
-    fn tell_losses_to(&self, events: Weak<dyn Events>) {
-        self.channels.tell_losses_to(events);
+impl Etcd {
+    async fn new_session(&self) -> StoreResult<Requests> {
+        let session = Arc::new(self.members.connect().await?);
+        Ok(Requests { session, grants: Arc::clone(&self.grants) })
     }
 }

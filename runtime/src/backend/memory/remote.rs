@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use super::{MemoryBackend, MemoryChannel, MemoryStore};
 use crate::backend::slots::Slots;
-use crate::backend::toolkit::per_runtime::PerRuntime;
+use crate::backend::toolkit::per_runtime::{Connect, Opened, PerRuntime};
 use crate::backend::toolkit::reporter::Reporter;
 use crate::backend::{
     Acquired, AdminChannel, Backend, BoxFuture, Capabilities, Channel, Contended, Events, Holder,
@@ -19,10 +19,11 @@ use crate::backend::{
 use crate::util::random;
 use crate::util::simulated::{Line, world};
 
+pub(crate) type RemoteBackend = PerRuntime<Remote>;
+
 #[derive(Debug)]
-pub(crate) struct RemoteBackend {
-    store: Arc<MemoryBackend>,
-    runtimes: PerRuntime<RemoteChannel>,
+pub(crate) struct Remote {
+    store: MemoryBackend,
 }
 
 /// A channel at the far end of a line.
@@ -53,41 +54,27 @@ impl RemoteBackend {
         let channel = Arc::new(MemoryChannel { store: store.clone(), claim, listener: None });
         // Listeners are told in the order of their ids.
         let store = MemoryBackend { channel, id: Uuid::from_u64_pair(random::draw(), 0) };
-        Self { store: Arc::new(store), runtimes: PerRuntime::default() }
+        Self::of(Remote { store })
     }
 }
 
-impl Backend for RemoteBackend {
+impl Connect for Remote {
     fn capabilities(&self) -> Capabilities {
         Capabilities::FULL
     }
 
-    fn channel(&self) -> Option<Arc<dyn Channel>> {
-        Some(self.runtimes.current()?)
+    async fn connect(&self, reporter: Reporter) -> Opened {
+        let far = Arc::clone(&self.store.channel);
+        Ok(Arc::new(RemoteChannel::new(open_line(reporter).await?, far)))
     }
 
-    fn open(&self) -> BoxFuture<StoreResult<Arc<dyn Channel>>> {
-        let far = Arc::clone(&self.store.channel) as Arc<dyn Channel>;
-        let opening = self.runtimes.open(|reporter| async {
-            Ok(Arc::new(RemoteChannel::new(open_line(reporter).await?, far)))
-        });
-        Box::pin(async { Ok(opening.await? as Arc<dyn Channel>) })
-    }
-
-    fn open_listening(&self, events: Weak<dyn Events>) -> BoxFuture<StoreResult<Arc<dyn Channel>>> {
-        let store = Arc::clone(&self.store);
-        Box::pin(async move {
-            let far = Reporter::to(events);
-            let line = open_line(far.clone()).await?;
-            let events = Arc::new(RemoteClient { line: Arc::downgrade(&line), far });
-            let far = store.open_listening(Arc::<RemoteClient>::downgrade(&events)).await?;
-            line.keep(events);
-            Ok(Arc::new(RemoteChannel::new(line, far)) as Arc<dyn Channel>)
-        })
-    }
-
-    fn tell_losses_to(&self, events: Weak<dyn Events>) {
-        self.runtimes.tell_losses_to(events);
+    async fn open_listening(&self, events: Weak<dyn Events>) -> Opened {
+        let far = Reporter::to(events);
+        let line = open_line(far.clone()).await?;
+        let events = Arc::new(RemoteClient { line: Arc::downgrade(&line), far });
+        let far = self.store.open_listening(Arc::<RemoteClient>::downgrade(&events)).await?;
+        line.keep(events);
+        Ok(Arc::new(RemoteChannel::new(line, far)))
     }
 }
 

@@ -12,9 +12,9 @@ use std::sync::{Arc, Weak};
 use self::channel::MysqlChannel;
 pub(crate) use self::config::MysqlConfig;
 pub use self::examine::MysqlSession;
-use super::toolkit::per_runtime::{PerRuntime, current_runtime};
+use super::toolkit::per_runtime::{Connect, Opened, PerRuntime, current_runtime};
 use super::toolkit::reporter::Reporter;
-use super::{Backend, BoxFuture, Capabilities, Channel, Events, StoreResult};
+use super::{Capabilities, Events, StoreResult};
 
 mod abandoned;
 mod channel;
@@ -36,21 +36,22 @@ pub(crate) mod tests;
 mod tls;
 mod url;
 
+pub(crate) type MysqlBackend = PerRuntime<Mysql>;
+
 /// A database as one client sees it.
 #[derive(Debug)]
-pub(crate) struct MysqlBackend {
+pub(crate) struct Mysql {
     config: Arc<MysqlConfig>,
-    channels: PerRuntime<MysqlChannel>,
 }
 
 impl MysqlBackend {
     /// Creates the backend without connecting.
     pub(crate) fn new(config: MysqlConfig) -> Self {
-        Self { config: Arc::new(config), channels: PerRuntime::default() }
+        Self::of(Mysql { config: Arc::new(config) })
     }
 }
 
-impl Backend for MysqlBackend {
+impl Connect for Mysql {
     fn capabilities(&self) -> Capabilities {
         Capabilities {
             shared: Err(
@@ -63,36 +64,16 @@ impl Backend for MysqlBackend {
         }
     }
 
-    fn migrate(&self) -> BoxFuture<StoreResult<()>> {
-        let config = Arc::clone(&self.config);
-        Box::pin(async move {
-            current_runtime()?;
-            migrate::migrate(&config).await
-        })
+    async fn migrate(&self) -> StoreResult<()> {
+        current_runtime()?;
+        migrate::migrate(&self.config).await
     }
 
-    fn channel(&self) -> Option<Arc<dyn Channel>> {
-        Some(self.channels.current()?)
+    async fn connect(&self, reporter: Reporter) -> Opened {
+        Ok(Arc::new(MysqlChannel::open(&self.config, false, reporter).await?))
     }
 
-    fn open(&self) -> BoxFuture<StoreResult<Arc<dyn Channel>>> {
-        let config = Arc::clone(&self.config);
-        let opening = self.channels.open(|reporter| async move {
-            MysqlChannel::open(&config, false, reporter).await.map(Arc::new)
-        });
-        Box::pin(async move { Ok(opening.await? as _) })
-    }
-
-    fn open_listening(&self, events: Weak<dyn Events>) -> BoxFuture<StoreResult<Arc<dyn Channel>>> {
-        let config = Arc::clone(&self.config);
-        Box::pin(async move {
-            current_runtime()?;
-            let channel = MysqlChannel::open(&config, true, Reporter::to(events)).await?;
-            Ok(Arc::new(channel) as Arc<dyn Channel>)
-        })
-    }
-
-    fn tell_losses_to(&self, events: Weak<dyn Events>) {
-        self.channels.tell_losses_to(events);
+    async fn open_listening(&self, events: Weak<dyn Events>) -> Opened {
+        Ok(Arc::new(MysqlChannel::open(&self.config, true, Reporter::to(events)).await?))
     }
 }

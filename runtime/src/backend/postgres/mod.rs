@@ -15,9 +15,9 @@ pub(crate) use self::config::PostgresConfig;
 use self::connection::Connection;
 pub use self::probe::PostgresProbe;
 use self::shared::Shared;
-use super::toolkit::per_runtime::{PerRuntime, current_runtime};
+use super::toolkit::per_runtime::{Connect, Opened, PerRuntime};
 use super::toolkit::reporter::Reporter;
-use super::{Backend, BoxFuture, Capabilities, Channel, Events, StoreResult, StoreWarning};
+use super::{Capabilities, Events, StoreResult, StoreWarning};
 
 mod acquires;
 mod admin;
@@ -45,11 +45,12 @@ pub(crate) mod tests;
 mod tls;
 mod url;
 
+pub(crate) type PostgresBackend = PerRuntime<Postgres>;
+
 /// A database as one client sees it.
 #[derive(Debug)]
-pub(crate) struct PostgresBackend {
+pub(crate) struct Postgres {
     shared: Arc<Shared>,
-    channels: PerRuntime<PostgresChannel>,
     /// The `LISTEN` channel on which this client receives grants.
     name: Arc<str>,
 }
@@ -57,48 +58,29 @@ pub(crate) struct PostgresBackend {
 impl PostgresBackend {
     /// Creates the backend without connecting.
     pub(crate) fn new(config: PostgresConfig) -> Self {
-        Self {
-            shared: Arc::new(Shared::new(config)),
-            channels: PerRuntime::default(),
-            name: format!("distlock_{}", Uuid::new_v4().simple()).into(),
-        }
+        let name = format!("distlock_{}", Uuid::new_v4().simple()).into();
+        Self::of(Postgres { shared: Arc::new(Shared::new(config)), name })
     }
 }
 
-impl Backend for PostgresBackend {
+impl Connect for Postgres {
     fn capabilities(&self) -> Capabilities {
         Capabilities::FULL
     }
 
-    fn migrate(&self) -> BoxFuture<StoreResult<()>> {
-        let shared = Arc::clone(&self.shared);
-        Box::pin(async move { migrate::migrate(&shared).await })
+    async fn migrate(&self) -> StoreResult<()> {
+        migrate::migrate(&self.shared).await
     }
 
-    fn channel(&self) -> Option<Arc<dyn Channel>> {
-        Some(self.channels.current()?)
+    async fn connect(&self, reporter: Reporter) -> Opened {
+        let connection = Connection::open(&self.shared, None, reporter).await?;
+        Ok(Arc::new(PostgresChannel::new(connection, false)))
     }
 
-    fn open(&self) -> BoxFuture<StoreResult<Arc<dyn Channel>>> {
-        let shared = Arc::clone(&self.shared);
-        let opening = self.channels.open(|reporter| async move {
-            let connection = Connection::open(&shared, None, reporter).await?;
-            Ok(Arc::new(PostgresChannel::new(connection, false)))
-        });
-        Box::pin(async move { Ok(opening.await? as _) })
-    }
-
-    fn open_listening(&self, events: Weak<dyn Events>) -> BoxFuture<StoreResult<Arc<dyn Channel>>> {
-        let (shared, name) = (Arc::clone(&self.shared), Arc::clone(&self.name));
-        Box::pin(async move {
-            current_runtime()?;
-            let connection = Connection::open(&shared, Some(name), Reporter::to(events)).await?;
-            Ok(Arc::new(PostgresChannel::new(connection, true)) as Arc<dyn Channel>)
-        })
-    }
-
-    fn tell_losses_to(&self, events: Weak<dyn Events>) {
-        self.channels.tell_losses_to(events);
+    async fn open_listening(&self, events: Weak<dyn Events>) -> Opened {
+        let name = Some(Arc::clone(&self.name));
+        let connection = Connection::open(&self.shared, name, Reporter::to(events)).await?;
+        Ok(Arc::new(PostgresChannel::new(connection, true)))
     }
 
     fn take_warnings(&self) -> Vec<StoreWarning> {

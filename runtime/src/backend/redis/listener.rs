@@ -1,4 +1,4 @@
-//! Passes pub/sub messages and disconnects from the driver's connection to the driver.
+//! Passes pub/sub messages and disconnects from connections to the driver.
 
 use std::sync::{Arc, Weak};
 
@@ -8,6 +8,7 @@ use super::command::messages;
 use super::connection::state::{ConnectionState, Owner};
 use super::redisson::contenders::Contenders;
 use crate::backend::Events;
+use crate::backend::toolkit::reporter::Reporter;
 
 pub(crate) struct Listener {
     events: Weak<dyn Events>,
@@ -35,5 +36,12 @@ impl Owner for Listener {
                 _ => messages::deliver(push, &*events),
             }
         }
+    }
+}
+
+/// A caller's connection subscribes to nothing.
+impl Owner for Reporter {
+    fn closed(&self, _connection: &ConnectionState) {
+        Self::closed(self);
     }
 }

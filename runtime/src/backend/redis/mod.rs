@@ -3,7 +3,7 @@
 //! This module turns requests into commands and scripts, parses the replies, and detects dead
 //! connections. The modules above decide when to send and when to reconnect.
 //!
-//! A client has one connection for each runtime that calls it (`per_runtime`), and one that listens
+//! A client has one connection for each runtime that calls it, and one that listens
 //! for the driver (`listener`). A `channel` sends each request on its `connection`, some of them in
 //! a `batch`. `command` builds requests and parses replies. The server's address (`endpoint`) is
 //! resolved again for each connection.
@@ -18,8 +18,9 @@ use uuid::Uuid;
 use self::channel::RedisChannel;
 use self::listener::Listener;
 use self::server::Server;
-use super::{Backend, BoxFuture, Capabilities, Channel, Events, StoreResult, StoreWarning};
-use crate::backend::toolkit::per_runtime::{PerRuntime, current_runtime};
+use super::{Capabilities, Events, StoreWarning};
+use crate::backend::toolkit::per_runtime::{Connect, Opened, PerRuntime};
+use crate::backend::toolkit::reporter::Reporter;
 
 mod batch;
 mod channel;
@@ -36,7 +37,6 @@ mod leave_free;
 mod list;
 mod listener;
 mod other_holders;
-mod per_runtime;
 #[cfg(feature = "sentinel")]
 mod re_release;
 mod redisson;
@@ -68,11 +68,12 @@ pub(crate) use self::redisson::tests::RedissonCluster;
 pub(crate) use self::redisson::tests::RedissonServer;
 pub(crate) use self::replicas::ReplicatedBackend;
 
+pub(crate) type RedisBackend = PerRuntime<Redis>;
+
 /// A single server, or the primary of a service that sentinels monitor.
 #[derive(Debug)]
-pub(crate) struct RedisBackend {
+pub(crate) struct Redis {
     server: Arc<Server>,
-    runtimes: PerRuntime<RedisChannel>,
     /// The pub/sub channel on which this client is notified of grants.
     name: Arc<str>,
 }
@@ -80,39 +81,23 @@ pub(crate) struct RedisBackend {
 impl RedisBackend {
     /// Creates the backend without connecting.
     pub(crate) fn new(config: RedisConfig) -> Self {
-        Self {
-            server: Arc::new(Server::new(config)),
-            runtimes: PerRuntime::default(),
-            name: format!("distlock:{}", Uuid::new_v4()).into(),
-        }
+        let name = format!("distlock:{}", Uuid::new_v4()).into();
+        Self::of(Redis { server: Arc::new(Server::new(config)), name })
     }
 }
 
-impl Backend for RedisBackend {
+impl Connect for Redis {
     fn capabilities(&self) -> Capabilities {
         LockFormat::Distlock.capabilities()
     }
 
-    fn channel(&self) -> Option<Arc<dyn Channel>> {
-        self.runtimes.current().map(|channel| channel as Arc<dyn Channel>)
+    async fn connect(&self, reporter: Reporter) -> Opened {
+        Ok(RedisChannel::open(Arc::clone(&self.server), Arc::new(reporter), None).await?)
     }
 
-    fn open(&self) -> BoxFuture<StoreResult<Arc<dyn Channel>>> {
-        let opening = self.runtimes.open_to(&self.server);
-        Box::pin(async move { opening.await.map(|channel| channel as Arc<dyn Channel>) })
-    }
-
-    fn open_listening(&self, events: Weak<dyn Events>) -> BoxFuture<StoreResult<Arc<dyn Channel>>> {
+    async fn open_listening(&self, events: Weak<dyn Events>) -> Opened {
         let (server, name) = (Arc::clone(&self.server), Arc::clone(&self.name));
-        Box::pin(async move {
-            current_runtime()?;
-            let listener = Arc::new(Listener::new(events, None));
-            Ok(RedisChannel::open(server, listener, Some(name)).await? as Arc<dyn Channel>)
-        })
-    }
-
-    fn tell_losses_to(&self, events: Weak<dyn Events>) {
-        self.runtimes.tell_losses_to(events);
+        Ok(RedisChannel::open(server, Arc::new(Listener::new(events, None)), Some(name)).await?)
     }
 
     fn take_warnings(&self) -> Vec<StoreWarning> {

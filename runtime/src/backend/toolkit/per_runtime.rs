@@ -7,35 +7,69 @@ use std::sync::{Arc, Weak};
 use tokio::runtime::{self, Handle};
 
 use super::reporter::Reporter;
-use crate::backend::{Channel, Events, StoreError, StoreResult};
+use crate::backend::{
+    Backend, BoxFuture, Capabilities, Channel, Events, StoreError, StoreResult, StoreWarning,
+};
 use crate::util::pool::Pool;
 
-pub(crate) struct PerRuntime<C> {
-    channels: Arc<Pool<runtime::Id, Arc<C>, StoreError>>,
+/// The backend of a store with one connection for each runtime, and one for the driver.
+#[derive(Debug)]
+pub(crate) struct PerRuntime<S> {
+    pub(crate) store: Arc<S>,
+    channels: Arc<Pool<runtime::Id, Arc<dyn Channel>, StoreError>>,
     reporter: Reporter,
 }
 
-impl<C: Channel + 'static> PerRuntime<C> {
-    /// The channel of the calling runtime, if it is open.
-    pub(crate) fn current(&self) -> Option<Arc<C>> {
+/// What such a store implements in place of [`Backend`], whose docs apply to methods of the same name.
+pub(crate) trait Connect: fmt::Debug + Send + Sync + 'static {
+    fn capabilities(&self) -> Capabilities;
+
+    /// Opens a new channel for callers. It must tell `reporter` when it has closed, also if its
+    /// runtime has ended: nothing else removes it.
+    fn connect(&self, reporter: Reporter) -> impl Future<Output = Opened> + Send;
+
+    fn open_listening(&self, events: Weak<dyn Events>) -> impl Future<Output = Opened> + Send;
+
+    fn migrate(&self) -> impl Future<Output = StoreResult<()>> + Send {
+        async { Ok(()) }
+    }
+
+    fn take_warnings(&self) -> Vec<StoreWarning> {
+        Vec::new()
+    }
+}
+
+pub(crate) type Opened = StoreResult<Arc<dyn Channel>>;
+
+impl<S> PerRuntime<S> {
+    pub(crate) fn of(store: S) -> Self {
+        Self { store: Arc::new(store), channels: Arc::default(), reporter: Reporter::default() }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn channel_count(&self) -> usize {
+        self.channels.len()
+    }
+}
+
+impl<S: Connect> Backend for PerRuntime<S> {
+    fn capabilities(&self) -> Capabilities {
+        self.store.capabilities()
+    }
+
+    fn migrate(&self) -> BoxFuture<StoreResult<()>> {
+        let store = Arc::clone(&self.store);
+        Box::pin(async move { store.migrate().await })
+    }
+
+    fn channel(&self) -> Option<Arc<dyn Channel>> {
         self.channels.get(&Handle::try_current().ok()?.id())
     }
 
-    /// The channel of the calling runtime, opened by `connect` if need be. Concurrent callers share
-    /// one attempt.
-    ///
-    /// The channel must tell its [`Reporter`] when it has closed, also if its runtime has ended:
-    /// nothing else removes it.
-    pub(crate) fn open<F, Opening>(
-        &self,
-        connect: F,
-    ) -> impl Future<Output = StoreResult<Arc<C>>> + Send + use<C, F, Opening>
-    where
-        F: FnOnce(Reporter) -> Opening + Send + 'static,
-        Opening: Future<Output = StoreResult<Arc<C>>> + Send + 'static,
-    {
+    fn open(&self) -> BoxFuture<Opened> {
         let (channels, reporter) = (Arc::clone(&self.channels), self.reporter.clone());
-        async move {
+        let store = Arc::clone(&self.store);
+        Box::pin(async move {
             let runtime = current_runtime()?;
             let pool = Arc::downgrade(&channels);
             let open = move || {
@@ -49,35 +83,29 @@ impl<C: Channel + 'static> PerRuntime<C> {
                         }
                         was_in_use.load(Ordering::Relaxed)
                     };
-                    let channel = connect(reporter.forgetting(forget)).await?;
+                    let channel = store.connect(reporter.forgetting(forget)).await?;
                     has_opened.store(true, Ordering::Relaxed);
                     Ok(channel)
                 }) as _
             };
             channels.get_or_open(runtime, open).await.unwrap_or_else(|| Err(given_up()))
-        }
+        })
     }
 
-    /// See [`Backend::tell_losses_to`](crate::backend::Backend::tell_losses_to).
-    pub(crate) fn tell_losses_to(&self, events: Weak<dyn Events>) {
+    fn open_listening(&self, events: Weak<dyn Events>) -> BoxFuture<Opened> {
+        let store = Arc::clone(&self.store);
+        Box::pin(async move {
+            current_runtime()?;
+            store.open_listening(events).await
+        })
+    }
+
+    fn tell_losses_to(&self, events: Weak<dyn Events>) {
         self.reporter.set(events);
     }
 
-    #[cfg(test)]
-    pub(crate) fn len(&self) -> usize {
-        self.channels.len()
-    }
-}
-
-impl<C> Default for PerRuntime<C> {
-    fn default() -> Self {
-        Self { channels: Arc::default(), reporter: Reporter::default() }
-    }
-}
-
-impl<C: Channel + 'static> fmt::Debug for PerRuntime<C> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("PerRuntime").field(&self.channels).finish()
+    fn take_warnings(&self) -> Vec<StoreWarning> {
+        self.store.take_warnings()
     }
 }
 

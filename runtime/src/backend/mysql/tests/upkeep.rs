@@ -72,9 +72,9 @@ fn nothing_is_kept_of_a_runtime_that_has_ended() {
     let backend = MysqlBackend::new(database.config());
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let channel = runtime.block_on(backend.open()).unwrap();
-    assert_eq!((channel.is_open(), backend.channels.len()), (true, 1));
+    assert_eq!((channel.is_open(), backend.channel_count()), (true, 1));
     drop(runtime);
-    assert_eq!((channel.is_open(), backend.channels.len()), (false, 0));
+    assert_eq!((channel.is_open(), backend.channel_count()), (false, 0));
 }
 
 #[tokio::test]

@@ -74,11 +74,11 @@ async fn a_user_who_may_not_update_older_tables_is_warned_and_goes_on() {
     query(&database.url, "CREATE ROLE modest LOGIN; GRANT USAGE ON SCHEMA distlock TO modest");
     let backend = PostgresBackend::new(patient(&database.url.replace("postgres@", "modest@")));
 
-    migrate::migrate_to(&backend.shared, migrate::VERSION + 1).await.unwrap();
+    migrate::migrate_to(&backend.store.shared, migrate::VERSION + 1).await.unwrap();
 
     let warnings = format!("{:?}", backend.take_warnings());
     assert!(warnings.contains("run migrate as their owner"), "{warnings}");
-    assert_eq!(backend.shared.version(), migrate::VERSION);
+    assert_eq!(backend.store.shared.version(), migrate::VERSION);
 }
 
 #[tokio::test]

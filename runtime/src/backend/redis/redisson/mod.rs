@@ -12,10 +12,9 @@ use super::config::RedisConfig;
 use super::format::LockFormat;
 use super::listener::Listener;
 use super::server::Server;
-use crate::backend::toolkit::per_runtime::{PerRuntime, current_runtime};
-use crate::backend::{
-    Backend, BoxFuture, Capabilities, Channel, Events, StoreResult, StoreWarning,
-};
+use crate::backend::toolkit::per_runtime::{Connect, Opened, PerRuntime};
+use crate::backend::toolkit::reporter::Reporter;
+use crate::backend::{Capabilities, Events, StoreWarning};
 
 pub(super) mod channel;
 pub(super) mod contenders;
@@ -25,48 +24,37 @@ pub(super) mod reply;
 #[cfg(test)]
 pub(crate) mod tests;
 
+pub(crate) type RedissonBackend = PerRuntime<Redisson>;
+
 /// A single server, or the primary of a service that sentinels monitor, with Redisson's locks.
 #[derive(Debug)]
-pub(crate) struct RedissonBackend {
+pub(crate) struct Redisson {
     server: Arc<Server>,
-    runtimes: PerRuntime<RedisChannel>,
 }
 
 impl RedissonBackend {
     /// Creates the backend without connecting.
     pub(crate) fn new(config: RedisConfig) -> Self {
-        Self { server: Arc::new(Server::new(config)), runtimes: PerRuntime::default() }
+        Self::of(Redisson { server: Arc::new(Server::new(config)) })
     }
 }
 
-impl Backend for RedissonBackend {
+impl Connect for Redisson {
     fn capabilities(&self) -> Capabilities {
         LockFormat::Redisson.capabilities()
     }
 
-    fn channel(&self) -> Option<Arc<dyn Channel>> {
-        self.runtimes.current().map(|redis| one_server::channel(redis, None))
+    async fn connect(&self, reporter: Reporter) -> Opened {
+        let redis = RedisChannel::open(Arc::clone(&self.server), Arc::new(reporter), None).await?;
+        Ok(one_server::channel(redis, None))
     }
 
-    fn open(&self) -> BoxFuture<StoreResult<Arc<dyn Channel>>> {
-        let opening = self.runtimes.open_to(&self.server);
-        Box::pin(async move { Ok(one_server::channel(opening.await?, None)) })
-    }
-
-    fn open_listening(&self, events: Weak<dyn Events>) -> BoxFuture<StoreResult<Arc<dyn Channel>>> {
-        let server = Arc::clone(&self.server);
-        Box::pin(async move {
-            current_runtime()?;
-            let contenders = Arc::new(Contenders::default());
-            let listener = Arc::new(Listener::new(events, Some(Arc::clone(&contenders))));
-            let every_lock = Arc::from(names::EVERY_CHANNEL);
-            let redis = RedisChannel::open(server, listener, Some(every_lock)).await?;
-            Ok(one_server::channel(redis, Some(contenders)))
-        })
-    }
-
-    fn tell_losses_to(&self, events: Weak<dyn Events>) {
-        self.runtimes.tell_losses_to(events);
+    async fn open_listening(&self, events: Weak<dyn Events>) -> Opened {
+        let contenders = Arc::new(Contenders::default());
+        let listener = Arc::new(Listener::new(events, Some(Arc::clone(&contenders))));
+        let every_lock = Some(Arc::from(names::EVERY_CHANNEL));
+        let redis = RedisChannel::open(Arc::clone(&self.server), listener, every_lock).await?;
+        Ok(one_server::channel(redis, Some(contenders)))
     }
 
     fn take_warnings(&self) -> Vec<StoreWarning> {

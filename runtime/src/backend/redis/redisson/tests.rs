@@ -11,7 +11,7 @@ use crate::backend::contract::server::RedisServer;
 use crate::backend::contract::{CLAIM, Contender, Heard, KEEP, LEASE, TestStore, hold, lock};
 #[cfg(feature = "cluster")]
 use crate::backend::redis::{ClusterBackend, cluster_from_url};
-use crate::backend::{Acquired, Contended, Issued, Released, Renewal, Renewed};
+use crate::backend::{Acquired, Backend, Contended, Issued, Released, Renewal, Renewed};
 
 /// A server whose locks are those of Redisson.
 pub(crate) struct RedissonServer(RedisServer);

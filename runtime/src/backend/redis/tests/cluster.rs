@@ -45,7 +45,7 @@ async fn a_batch_of_renewals_may_span_slots() {
     let expected: Vec<_> =
         [Renewed::Renewed, Renewed::Gone].into_iter().cycle().take(100).collect();
     for clustered in [false, true] {
-        assert_eq!(backend.server.is(Fact::Clustered), clustered);
+        assert_eq!(backend.store.server.is(Fact::Clustered), clustered);
         assert_eq!(channel.renew(&batch).await.unwrap(), expected);
     }
     let ttl_ms: u64 = server.run(&["PTTL", "k98"]);

@@ -38,7 +38,7 @@ async fn a_server_that_never_answers_costs_the_connect_time_out() {
     assert_eq!(kind_of(listening), StoreErrorKind::Unavailable);
     let elapsed = started.elapsed();
     assert!(elapsed >= limit && elapsed < limit + SLACK, "{elapsed:?}");
-    assert_eq!(backend.runtimes.len(), 0);
+    assert_eq!(backend.channel_count(), 0);
 }
 
 #[tokio::test]
@@ -109,7 +109,7 @@ async fn a_disconnect_closes_the_channels_and_is_told() {
         .await;
     contender.hears(Heard::Interrupted).await;
     assert!(backend.channel().is_none());
-    assert_eq!(backend.runtimes.len(), 0);
+    assert_eq!(backend.channel_count(), 0);
     let again = backend.open().await.unwrap();
     hold(&*again, &lock("k", "ours")).await;
 }

@@ -7,7 +7,10 @@ use crate::backend::contract::server::{RedisServer, patient};
 use crate::backend::contract::{
     CLAIM, Contender, Heard, KEEP, LEASE, eventually, granted_to, hold, kind_of, lock,
 };
-use crate::backend::{Acquired, Contended, Issued, Released, Renewal, Renewed, StoreErrorKind};
+use crate::backend::{
+    Acquired, Backend, Channel, Contended, Issued, Released, Renewal, Renewed, StoreErrorKind,
+    StoreResult,
+};
 
 mod acquires;
 mod admin;

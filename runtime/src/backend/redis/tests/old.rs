@@ -12,9 +12,9 @@ async fn an_old_server_is_remembered_and_asked_by_script() {
     let backend = backend_at(&proxy);
     let channel = backend.open().await.unwrap();
     let [ours, theirs] = ["ours", "theirs"].map(|owner| lock("k", owner));
-    assert_ne!(backend.server.acquire_mode(), AcquireMode::Script);
+    assert_ne!(backend.store.server.acquire_mode(), AcquireMode::Script);
     hold(&*channel, &ours).await;
-    assert_eq!(backend.server.acquire_mode(), AcquireMode::Script);
+    assert_eq!(backend.store.server.acquire_mode(), AcquireMode::Script);
     // From now on acquires use the script directly.
     let held = channel.acquire(&theirs, LEASE).await.unwrap();
     assert_eq!(held, Acquired::HeldBy("ours".into()));
@@ -48,7 +48,7 @@ async fn a_server_that_is_old_in_the_rehearsal_is_asked_by_script_from_the_start
     let server = RedisServer::start();
     let backend = backend_at(&old_for(&server, ""));
     let channel = backend.open().await.unwrap();
-    assert_eq!(backend.server.acquire_mode(), AcquireMode::Script);
+    assert_eq!(backend.store.server.acquire_mode(), AcquireMode::Script);
     server.run::<()>(&["CONFIG", "RESETSTAT"]);
     hold(&*channel, &lock("k", "ours")).await;
     // That was known before the first request, so nothing was resent.

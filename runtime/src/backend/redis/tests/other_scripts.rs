@@ -109,7 +109,7 @@ async fn a_value_of_another_type_stays_where_set_with_nx_would_overwrite_it() {
     let imitation = Imitation::of_calls_in_scripts(server.address(), body);
     let backend = backend_at(&imitation.url());
     let channel = backend.open().await.unwrap();
-    backend.server.note_trust(Trust::Script);
+    backend.store.server.note_trust(Trust::Script);
     server.run::<()>(&["RPUSH", "k", "x"]);
 
     assert_eq!(kind_of(channel.acquire(&reader(1), LEASE).await), StoreErrorKind::Foreign);

@@ -26,16 +26,16 @@ fn each_runtime_has_a_channel_of_its_own_until_it_ends() {
     };
     let channels = [first.block_on(open()), second.block_on(open())];
     assert!(!Arc::ptr_eq(&channels[0], &channels[1]));
-    assert_eq!(backend.runtimes.len(), 2);
+    assert_eq!(backend.channel_count(), 2);
     drop(first);
     assert_eq!(channels.each_ref().map(|channel| channel.is_open()), [false, true]);
-    assert_eq!(backend.runtimes.len(), 1);
+    assert_eq!(backend.channel_count(), 1);
     drop(second);
-    assert_eq!(backend.runtimes.len(), 0);
+    assert_eq!(backend.channel_count(), 0);
     // Each new runtime connects again, and nothing is kept of earlier runtimes.
     for _ in 0..20 {
         runtime().block_on(open());
-        assert_eq!(backend.runtimes.len(), 0);
+        assert_eq!(backend.channel_count(), 0);
     }
 }
 
@@ -54,9 +54,9 @@ fn a_runtime_that_ends_while_it_connects_leaves_nothing_behind() {
         once.await;
         tokio::task::yield_now().await;
     });
-    assert_eq!(backend.runtimes.len(), 1);
+    assert_eq!(backend.channel_count(), 1);
     drop(runtime);
-    assert_eq!(backend.runtimes.len(), 0);
+    assert_eq!(backend.channel_count(), 0);
     let error = match opening.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(outcome) => outcome.unwrap_err(),
         Poll::Pending => panic!("it waits for a runtime that is gone"),
