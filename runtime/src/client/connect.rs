@@ -2,13 +2,12 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
-use crate::backend::StoreErrorKind;
+use super::retry::{LONGEST_PAUSE, until_answered};
 use crate::error::{LockError, LockErrorKind};
 use crate::hold::refusal;
 use crate::state::ClientState;
-use crate::util::backoff::{Chance, pause};
 
 /// Opens the connection of the calling runtime, and then that for renewals, within `wait`. If `wait`
 /// is zero, tries each once.
@@ -29,35 +28,26 @@ pub(super) async fn connect(state: &ClientState, wait: Duration) -> Result<(), L
 /// Migrates, and retries until `wait` has elapsed. `wait` cuts no attempt short: one may rightly take
 /// longer, behind another instance that migrates, and each has the store's own timeouts.
 pub(super) async fn migrate(state: &ClientState, wait: Duration) -> Result<(), LockError> {
-    let (start, mut failures) = (Instant::now(), 0);
-    loop {
+    let start = Instant::now();
+    let attempt = || async {
         let migrated = state.backend.migrate().await;
         state.log_warnings();
-        let left = wait.saturating_sub(start.elapsed());
-        match migrated {
-            Err(error) if error.kind == StoreErrorKind::Unavailable && !left.is_zero() => {}
-            outcome => return outcome.map_err(refusal::store),
-        }
-        sleep(pause(failures, FIRST_PAUSE, LONGEST_PAUSE, Chance::roll()).min(left)).await;
-        failures += 1;
-    }
+        migrated
+    };
+    let left = || wait.checked_sub(start.elapsed()).filter(|left| !left.is_zero());
+    until_answered(attempt, |_| left()).await.map_err(refusal::store)
 }
 
 /// Retries until `wait` has elapsed. Permanent errors, such as a wrong password, are not retried.
 async fn connect_caller(state: &ClientState, wait: Duration) -> Result<(), LockError> {
     let mut last = None;
-    let connecting = async {
-        for failures in 0.. {
-            match state.channel().await {
-                Err(error) if error.kind == StoreErrorKind::Unavailable => last = Some(error),
-                outcome => return outcome.map(drop),
-            }
-            sleep(pause(failures, FIRST_PAUSE, LONGEST_PAUSE, Chance::roll())).await;
-        }
-        Ok(())
-    };
+    let attempt = || state.channel();
+    let connecting = until_answered(attempt, |error| {
+        last = Some(error.clone());
+        Some(LONGEST_PAUSE)
+    });
     match (timeout(wait, connecting).await, last) {
-        (Ok(outcome), _) => outcome.map_err(refusal::store),
+        (Ok(outcome), _) => outcome.map(drop).map_err(refusal::store),
         (Err(_), Some(error)) => Err(refusal::store(error)),
         (Err(_), None) => {
             let text = format!("the lock store did not answer within {wait:?}");
@@ -77,6 +67,3 @@ async fn connect_driver(state: &ClientState) -> Result<(), LockError> {
     tried.await;
     Ok(())
 }
-
-const FIRST_PAUSE: Duration = Duration::from_millis(20);
-const LONGEST_PAUSE: Duration = Duration::from_millis(250);

@@ -33,6 +33,7 @@ mod occupancy;
 pub(crate) mod pace;
 mod quorum;
 mod request;
+mod retry;
 mod run;
 mod serve;
 mod settings;

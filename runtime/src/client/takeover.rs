@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
+use super::retry::pause_after;
 use crate::backend::{
     AdminChannel, Lock, Released, Replaced, StoreError, StoreErrorKind, StoreResult,
 };
@@ -13,7 +14,6 @@ use crate::hold::refusal;
 use crate::protocol::hold::Granted;
 use crate::protocol::releases::{Logs, Release, SettledBy};
 use crate::state::{ClientState, release};
-use crate::util::backoff::{Chance, pause};
 use crate::util::clock::Timestamp;
 
 /// A lock taken over from another owner. Dropping it releases the lock in the background.
@@ -151,11 +151,6 @@ pub(super) async fn admin(client: &ClientState) -> StoreResult<Arc<dyn AdminChan
         .ok_or_else(|| StoreError::permanent("this store cannot change the owner of a lock"))
 }
 
-/// The pause before the next request, after this many that got no answer.
-pub(super) fn pause_after(failures: u32) -> Duration {
-    pause(failures, FIRST_PAUSE, LONGEST_PAUSE, Chance::roll())
-}
-
 impl Drop for Takeover {
     fn drop(&mut self) {
         if self.is_settled {
@@ -166,6 +161,3 @@ impl Drop for Takeover {
         release::in_background(&self.client, release);
     }
 }
-
-const FIRST_PAUSE: Duration = Duration::from_millis(20);
-const LONGEST_PAUSE: Duration = Duration::from_millis(250);

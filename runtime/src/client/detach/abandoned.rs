@@ -7,7 +7,8 @@ use tokio::runtime::Handle;
 use tokio::time::sleep;
 
 use crate::backend::{Holder, Lock, StoreResult};
-use crate::client::takeover::{admin, pause_after};
+use crate::client::retry::pause_after;
+use crate::client::takeover::admin;
 use crate::state::ClientState;
 use crate::util::clock::Timestamp;
 use crate::util::mutex::Mutex;

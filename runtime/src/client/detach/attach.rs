@@ -6,15 +6,15 @@
 use std::sync::Arc;
 
 use tokio::runtime::Handle;
-use tokio::time::sleep;
 
 use super::abandoned::{Abandoned, Attaching, Attempt, Unsettled, holders};
 use super::detached_lock::DetachedLock;
-use crate::backend::{Lock, Replaced, StoreErrorKind};
+use crate::backend::{Lock, Replaced};
 use crate::call::entries::{Entered, Entries};
 use crate::call::guard::LockGuard;
 use crate::client::LockClient;
-use crate::client::takeover::{admin, pause_after};
+use crate::client::retry::{LONGEST_PAUSE, until_answered};
+use crate::client::takeover::admin;
 use crate::error::{LockError, LockErrorKind};
 use crate::hold::refusal::{Refusal, check_running};
 use crate::hold::{Grant, Hold};
@@ -120,20 +120,16 @@ impl Attach<'_> {
     /// more, and has the current holder, if any.
     async fn run(&self) -> Result<Arc<Hold>, Refusal> {
         let until = self.client.now() + self.settings.wait();
-        let mut failures = 0;
-        loop {
-            match self.try_once().await {
-                Ok(Some(hold)) => return Ok(hold),
-                Ok(None) => {}
-                Err(Refusal::Store(error))
-                    if error.kind == StoreErrorKind::Unavailable && self.client.now() < until =>
-                {
-                    sleep(pause_after(failures)).await;
-                    failures += 1;
+        let attempt = || async {
+            loop {
+                match self.try_once().await.transpose() {
+                    None => {}
+                    Some(Err(Refusal::Store(error))) => return Err(error),
+                    Some(answer) => return Ok(answer),
                 }
-                Err(refusal) => return Err(refusal),
             }
-        }
+        };
+        until_answered(attempt, |_| (self.client.now() < until).then_some(LONGEST_PAUSE)).await?
     }
 
     /// `None` if the owner has changed between the look and the request.
