@@ -5,9 +5,9 @@ use std::time::Duration;
 use percent_encoding::percent_decode_str;
 
 use super::names::Names;
+use crate::backend::toolkit::authentication::Authenticator;
 use crate::backend::toolkit::servers::{Servers, refuse_parameters};
 use crate::backend::toolkit::settings::ConnectionSettings;
-use crate::backend::toolkit::sign_in::SignIn;
 use crate::backend::toolkit::url::{Login, StoreUrl};
 
 /// How to reach the members of a cluster.
@@ -15,7 +15,7 @@ use crate::backend::toolkit::url::{Login, StoreUrl};
 pub(crate) struct EtcdConfig {
     pub(crate) servers: Servers,
     pub(super) login: Option<Login>,
-    pub(super) sign_in: SignIn,
+    pub(super) authenticator: Authenticator,
     pub(super) names: Names,
     pub(crate) settings: ConnectionSettings,
     /// The interval of HTTP/2 pings.
@@ -33,8 +33,8 @@ impl EtcdConfig {
         Self::read(&StoreUrl::parse(url).unwrap(), &ConnectionSettings::default())
     }
 
-    pub(super) fn signs_in(&self) -> bool {
-        self.login.is_some() || self.sign_in.has_closure()
+    pub(super) fn authenticates(&self) -> bool {
+        self.login.is_some() || self.authenticator.has_closure()
     }
 
     fn of_parts(url: &StoreUrl, settings: &ConnectionSettings) -> Result<Self, String> {
@@ -58,7 +58,7 @@ impl EtcdConfig {
         Ok(Self {
             servers,
             login,
-            sign_in: SignIn::new(settings.credentials.clone()),
+            authenticator: Authenticator::new(settings.credentials.clone()),
             names: Names::under(if path.is_empty() { DEFAULT_PREFIX } else { &path }),
             settings: settings.clone(),
             ping_every: PING_EVERY,

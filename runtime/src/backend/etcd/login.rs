@@ -1,7 +1,7 @@
-//! Signing in, once for all connections of a client.
+//! Authenticating, once for all connections of a client.
 //!
 //! etcd's password check is slow on purpose: it takes 100 ms of CPU time, and longer under load. So
-//! the connections to all members share one token until it expires. A sign-in also continues after
+//! the connections to all members share one token until it expires. An authentication also continues after
 //! its caller is gone, so that the next attempt can use the token.
 
 use std::sync::Arc;
@@ -23,8 +23,8 @@ pub(super) type Token = MetadataValue<Ascii>;
 #[derive(Debug, Default)]
 pub(super) struct LoggedIn {
     token: Mutex<Option<Token>>,
-    /// Held during a sign-in, so that only one runs at a time.
-    signing_in: Arc<sync::Mutex<()>>,
+    /// Held during an authentication, so that only one runs at a time.
+    authenticating: Arc<sync::Mutex<()>>,
 }
 
 impl LoggedIn {
@@ -32,7 +32,7 @@ impl LoggedIn {
         self.token.lock().clone()
     }
 
-    /// Signs in over `wire` to the member at `address`, unless another caller has already replaced
+    /// Authenticates over `wire` to the member at `address`, unless another caller has already replaced
     /// the token `lapsed`.
     pub(super) async fn renew(
         self: &Arc<Self>,
@@ -41,13 +41,13 @@ impl LoggedIn {
         lapsed: Option<&Token>,
         wire: &Wire,
     ) -> Result<(), Status> {
-        let signing_in = Arc::clone(&self.signing_in).lock_owned().await;
+        let authenticating = Arc::clone(&self.authenticating).lock_owned().await;
         if self.token.lock().as_ref() != lapsed {
             return Ok(());
         }
         // The members share their users, and so one pause.
         let turn = config
-            .sign_in
+            .authenticator
             .begin("etcd", config.settings.connect_timeout)
             .await
             .map_err(explained)?;
@@ -62,8 +62,8 @@ impl LoggedIn {
         let (this, wire) = (Arc::clone(self), wire.clone());
         let (config, address) = (Arc::clone(config), address.to_owned());
         let task = tokio::spawn(async move {
-            let _signing_in = signing_in;
-            let token = sign_in(&wire, request).await;
+            let _authenticating = authenticating;
+            let token = authenticate(&wire, request).await;
             let token = token.map_err(|status| explain(&status, &address, config.names.prefix()));
             turn.end(token).map(|token| *this.token.lock() = token).map_err(explained)
         });
@@ -72,7 +72,7 @@ impl LoggedIn {
     }
 }
 
-async fn sign_in(wire: &Wire, request: AuthenticateRequest) -> Result<Option<Token>, Status> {
+async fn authenticate(wire: &Wire, request: AuthenticateRequest) -> Result<Option<Token>, Status> {
     let path = "/etcdserverpb.Auth/Authenticate";
     let response = wire.send::<_, AuthenticateResponse>(path, Request::new(request)).await;
     match response {

@@ -51,7 +51,7 @@ impl Closed {
 }
 
 impl Session {
-    /// Connects to `server` and signs in. Fails unless that member reaches a majority.
+    /// Connects to `server` and authenticates. Fails unless that member reaches a majority.
     pub(super) async fn open(
         config: Arc<EtcdConfig>,
         server: Server,
@@ -134,7 +134,8 @@ impl Session {
         &self,
         leases: Vec<i64>,
     ) -> StoreResult<Vec<LeaseKeepAliveResponse>> {
-        let responses = self.signed_in(|token| self.send_keep_alives(leases.clone(), token)).await;
+        let responses =
+            self.authenticated(|token| self.send_keep_alives(leases.clone(), token)).await;
         responses.map_err(|status| self.failed(&status))
     }
 
@@ -150,7 +151,7 @@ impl Session {
         begun.map_err(|status| self.failed(&status))
     }
 
-    /// Signs in again if the token has expired, which a watch stream does not tell reliably.
+    /// Authenticates again if the token has expired, which a watch stream does not tell reliably.
     pub(super) async fn check_login(&self) -> StoreResult<()> {
         self.range(self.small_read()).await.map(drop)
     }
@@ -166,15 +167,15 @@ impl Session {
     }
 
     async fn greet(&self) -> Result<(), Status> {
-        if self.config.signs_in() && self.logged_in.token().is_none() {
-            // All members share one sign-in, so it must not hang at one that is silent or cut off.
+        if self.config.authenticates() && self.logged_in.token().is_none() {
+            // All members share one authentication, so it must not hang at one that is silent or cut off.
             // A member that refuses this read has reached a majority for it, too.
             match self.wire.send::<_, RangeResponse>(RANGE, Request::new(self.small_read())).await {
                 Err(status) if is_login_lapsed(&status) => {}
                 Err(status) if status.code() != Code::PermissionDenied => return Err(status),
                 _ => {}
             }
-            self.sign_in(None).await?;
+            self.authenticate(None).await?;
         }
         if !self.config.settings.is_read_only {
             match self.unary::<_, TxnResponse>(TXN, check_writing(&self.config.names)).await {
@@ -220,24 +221,24 @@ impl Session {
         Q: Message + Clone + 'static,
         A: Message + Default + 'static,
     {
-        self.signed_in(|token| self.wire.send(path, signed(request.clone(), token))).await
+        self.authenticated(|token| self.wire.send(path, signed(request.clone(), token))).await
     }
 
-    /// Calls `send` with the token. If that has expired, signs in and calls it once more.
-    async fn signed_in<T, F>(&self, send: impl Fn(Option<Token>) -> F) -> Result<T, Status>
+    /// Calls `send` with the token. If that has expired, authenticates and calls it once more.
+    async fn authenticated<T, F>(&self, send: impl Fn(Option<Token>) -> F) -> Result<T, Status>
     where
         F: Future<Output = Result<T, Status>>,
     {
         let token = self.logged_in.token();
         match send(token.clone()).await {
-            Err(status) if self.config.signs_in() && is_login_lapsed(&status) => {}
+            Err(status) if self.config.authenticates() && is_login_lapsed(&status) => {}
             outcome => return outcome.inspect(|_| _ = self.last_reply.note()),
         }
-        self.sign_in(token.as_ref()).await?;
+        self.authenticate(token.as_ref()).await?;
         send(self.logged_in.token()).await
     }
 
-    async fn sign_in(&self, lapsed: Option<&Token>) -> Result<(), Status> {
+    async fn authenticate(&self, lapsed: Option<&Token>) -> Result<(), Status> {
         self.logged_in.renew(&self.config, &self.address, lapsed, &self.wire).await
     }
 

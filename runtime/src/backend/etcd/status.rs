@@ -8,7 +8,7 @@ use crate::backend::StoreError;
 use crate::backend::StoreErrorKind::{Permanent, Unavailable};
 use crate::backend::toolkit::url::includes_secret;
 
-/// Whether signing in again would help. etcd forgets tokens after a few minutes and on restart, and
+/// Whether authenticating again would help. etcd forgets tokens after a few minutes and on restart, and
 /// authentication may have been enabled since the client connected.
 pub(super) fn is_login_lapsed(status: &Status) -> bool {
     let reasons = [
@@ -77,7 +77,7 @@ pub(super) fn explain(status: &Status, address: &str, prefix: &str) -> StoreErro
         Code::Unimplemented => {
             (Permanent, format!("does not support a request ({message}): use etcd 3.4 or later"))
         }
-        // These pass with an election, an upgrade or the next sign-in.
+        // These pass with an election, an upgrade or the next authentication.
         _ if says("not leader") || says("not capable") || is_login_lapsed(status) => {
             (Unavailable, format!("cannot serve a request now: {message}"))
         }

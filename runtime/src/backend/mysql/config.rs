@@ -9,8 +9,8 @@ use super::abandoned::Abandoned;
 #[cfg(feature = "rustls")]
 use super::tls::Encryption;
 use super::url::{Address, Place};
+use crate::backend::toolkit::authentication::Authenticator;
 use crate::backend::toolkit::settings::ConnectionSettings;
-use crate::backend::toolkit::sign_in::SignIn;
 use crate::backend::toolkit::tls_parameters::TLS_FEATURES;
 use crate::backend::toolkit::url::StoreUrl;
 
@@ -19,7 +19,7 @@ pub(crate) struct MysqlConfig {
     pub(super) server: Opts,
     #[cfg(feature = "rustls")]
     pub(super) encryption: Option<Encryption>,
-    pub(super) sign_in: SignIn,
+    pub(super) authenticator: Authenticator,
     pub(super) database: String,
     /// For messages: the server and the database, without user and password.
     pub(super) name: String,
@@ -58,7 +58,7 @@ impl MysqlConfig {
             server: server.into(),
             #[cfg(feature = "rustls")]
             encryption: Encryption::new(tls, &settings.pem)?,
-            sign_in: SignIn::new(settings.credentials.clone()),
+            authenticator: Authenticator::new(settings.credentials.clone()),
             database,
             name,
             settings: settings.clone(),

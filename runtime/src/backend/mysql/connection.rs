@@ -304,7 +304,7 @@ impl Connection {
             let outcome = match outcome.await {
                 Err(Error::Server(error))
                     if is_denied(&error)
-                        && self.config.sign_in.should_reconnect(self.opened_at) =>
+                        && self.config.authenticator.should_reconnect(self.opened_at) =>
                 {
                     let text = explain(&error.into(), &self.config).message;
                     return self.fail(&batch, &StoreError::unavailable(text).about_login());

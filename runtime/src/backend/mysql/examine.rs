@@ -14,7 +14,7 @@ pub struct MysqlSession {
 }
 
 impl MysqlSession {
-    /// Signs in. The caller limits the time.
+    /// Authenticates. The caller limits the time.
     pub async fn open(url: &str) -> Result<Self, String> {
         let config = MysqlConfig::from_text(url)?;
         let session = NewSession::open(&config).await.map_err(|error| error.to_string())?;

@@ -1,4 +1,4 @@
-//! Opens a session: signs in, pins its settings, and asks for the server's role.
+//! Opens a session: authenticates, pins its settings, and asks for the server's role.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -17,7 +17,7 @@ use crate::backend::toolkit::lookup::lookup;
 use crate::backend::toolkit::race::first_address;
 use crate::backend::{StoreError, StoreResult};
 
-/// A session that is signed in and has its settings.
+/// A session that is authenticated and has its settings.
 pub(super) struct NewSession {
     pub(super) conn: Conn,
     /// The server's id of the session. Behind a proxy it is not that of the handshake.
@@ -30,7 +30,7 @@ pub(super) struct NewSession {
 impl NewSession {
     /// Opens a session in which the server's defaults do not matter.
     pub(super) async fn open(config: &MysqlConfig) -> StoreResult<Self> {
-        let mut conn = sign_in(config).await?;
+        let mut conn = authenticate(config).await?;
         let names = DEMOTIONS.join("', '");
         let questions = format!(
             "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('{names}'); \
@@ -89,30 +89,34 @@ impl NewSession {
     }
 }
 
-async fn sign_in(config: &MysqlConfig) -> StoreResult<Conn> {
-    let turn = config.sign_in.begin(&config.name, config.settings.connect_timeout).await?;
+async fn authenticate(config: &MysqlConfig) -> StoreResult<Conn> {
+    let turn = config.authenticator.begin(&config.name, config.settings.connect_timeout).await?;
     let mut server = OptsBuilder::from_opts(config.server.clone());
     if let Some(Credentials { username, password }) = &turn.credentials {
         let user = username.as_deref().or_else(|| config.server.user());
         server = server.user(user).pass(Some(password));
     }
-    turn.end(sign_in_at_any_address(server, config).await)
+    turn.end(authenticate_at_any_address(server, config).await)
 }
 
 /// The driver would wait at a silent address until the time is up.
-async fn sign_in_at_any_address(server: OptsBuilder, config: &MysqlConfig) -> StoreResult<Conn> {
+async fn authenticate_at_any_address(
+    server: OptsBuilder,
+    config: &MysqlConfig,
+) -> StoreResult<Conn> {
     if config.server.socket().is_some() {
-        return sign_in_at(server.into(), config).await;
+        return authenticate_at(server.into(), config).await;
     }
     let (host, port) = (config.server.ip_or_hostname(), config.server.tcp_port());
     let addresses = lookup(host, port, config.settings.connect_timeout).await;
     let addresses = addresses.map_err(|error| explain(&error.into(), config))?;
-    let at =
-        |it: &SocketAddr| sign_in_at(server.clone().resolved_ips(Some([it.ip()])).into(), config);
+    let at = |it: &SocketAddr| {
+        authenticate_at(server.clone().resolved_ips(Some([it.ip()])).into(), config)
+    };
     first_address(addresses.iter().map(at).collect(), config.settings.connect_timeout).await
 }
 
-async fn sign_in_at(server: Opts, config: &MysqlConfig) -> StoreResult<Conn> {
+async fn authenticate_at(server: Opts, config: &MysqlConfig) -> StoreResult<Conn> {
     #[cfg(feature = "rustls")]
     if let Some(encryption) = &config.encryption {
         match connect(encryption.applied_to(&server).await?).await {
@@ -124,7 +128,7 @@ async fn sign_in_at(server: Opts, config: &MysqlConfig) -> StoreResult<Conn> {
     connect(server).await.map_err(|error| explain(&error, config))
 }
 
-/// `Conn::new`, which panics if the user signs in by a plugin that the driver is built without.
+/// `Conn::new`, which panics if the user authenticates by a plugin that the driver is built without.
 async fn connect(server: Opts) -> Result<Conn, Error> {
     AssertUnwindSafe(Conn::new(server)).catch_unwind().await.unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<&str>().copied().unwrap_or_default();

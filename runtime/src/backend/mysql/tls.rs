@@ -47,7 +47,7 @@ impl Encryption {
             let client = ask_client(ask).await.map_err(StoreError::transient)?;
             settings = settings.with_client_identity(Some(identity(&client)));
         }
-        // Sign-in by PAM, LDAP or a cloud's token sends the password as it is, so only inside TLS.
+        // Authentication by PAM, LDAP or a cloud's token sends the password as it is, so only inside TLS.
         let server = OptsBuilder::from_opts(server.clone()).enable_cleartext_plugin(true);
         Ok(server.ssl_opts(settings).into())
     }

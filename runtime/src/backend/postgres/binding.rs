@@ -1,4 +1,4 @@
-//! Channel binding: the sign-in proves which certificate the client has seen
+//! Channel binding: the authentication proves which certificate the client has seen
 //! (`tls-server-end-point` in RFC 5929).
 
 use sha2::{Digest, Sha256, Sha384, Sha512};

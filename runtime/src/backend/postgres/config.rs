@@ -6,9 +6,9 @@ use std::time::Duration;
 use tokio_postgres::Config;
 
 use super::encryption::Encryption;
+use crate::backend::toolkit::authentication::Authenticator;
 use crate::backend::toolkit::credentials::Credentials;
 use crate::backend::toolkit::settings::ConnectionSettings;
-use crate::backend::toolkit::sign_in::SignIn;
 #[cfg(feature = "rustls")]
 use crate::backend::toolkit::tls::Tls;
 
@@ -29,7 +29,7 @@ pub(crate) struct PostgresConfig {
     pub(super) demands_writable: bool,
     /// Whether the URL sets `synchronous_commit`, which is then left alone.
     pub(super) sets_commit_mode: bool,
-    pub(super) sign_in: SignIn,
+    pub(super) authenticator: Authenticator,
     pub(crate) settings: ConnectionSettings,
 }
 

@@ -178,7 +178,7 @@ impl Connection {
                 Err(error) if is_conflict(&error) => {}
                 Err(error)
                     if is_denied(&error)
-                        && self.config().sign_in.should_reconnect(self.opened_at) =>
+                        && self.config().authenticator.should_reconnect(self.opened_at) =>
                 {
                     self.close();
                     let text = explain(&error, &self.name).message;

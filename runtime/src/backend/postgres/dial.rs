@@ -86,7 +86,7 @@ async fn try_server(
     channel: Option<&str>,
 ) -> StoreResult<Found> {
     let addresses = addresses(server, config.settings.connect_timeout).await?;
-    let turn = config.sign_in.begin(&server.name, config.settings.connect_timeout).await?;
+    let turn = config.authenticator.begin(&server.name, config.settings.connect_timeout).await?;
     let server = &server.with(turn.credentials.as_ref());
     let attempt = |address| async move {
         let found = match in_time(config, server, greet(config, server, address, channel)).await {

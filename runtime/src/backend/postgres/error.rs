@@ -5,8 +5,8 @@ use tokio_postgres::error::{DbError, SqlState};
 
 use crate::backend::error::{MIGRATE, StoreError};
 
-/// Converts an error of signing in to the database `name`, and adds a remedy if one is known.
-pub(super) fn explain_sign_in(error: &Error, name: &str) -> StoreError {
+/// Converts an error of authenticating to the database `name`, and adds a remedy if one is known.
+pub(super) fn explain_authentication(error: &Error, name: &str) -> StoreError {
     #[cfg(feature = "rustls")]
     if let Some(explained) = super::tls::explain(error, name) {
         return explained;
@@ -77,7 +77,7 @@ pub(super) fn explain(error: &Error, name: &str) -> StoreError {
             "the key is too long for postgres at {name}: use 2500 bytes at most ({message})"
         ));
     }
-    // A pooler signs in to the server when it first needs a session.
+    // A pooler authenticates to the server when it first needs a session.
     if code.code().starts_with("28") || *code == SqlState::UNDEFINED_DATABASE {
         return StoreError::permanent(format!("postgres at {name} refuses this client: {message}"));
     }
@@ -150,7 +150,7 @@ pub(super) fn may_be_refused_option(error: &Error) -> bool {
         [SqlState::PROTOCOL_VIOLATION, SqlState::FEATURE_NOT_SUPPORTED, SqlState::INTERNAL_ERROR];
     // PgBouncer has the same code for a wrong password, which must not be sent twice.
     error.code().is_some_and(|code| codes.contains(code))
-        && !explain_sign_in(error, "").is_about_login
+        && !explain_authentication(error, "").is_about_login
 }
 
 /// Whether the TLS handshake failed. The driver tells the kinds of its errors only in words.

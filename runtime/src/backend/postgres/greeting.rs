@@ -1,4 +1,4 @@
-//! Signs in to one server, asks for its role, and sets the session up.
+//! Authenticates to one server, asks for its role, and sets the session up.
 
 use std::future::poll_fn;
 use std::net::IpAddr;
@@ -12,7 +12,7 @@ use tokio_postgres::{Client, Error, SimpleQueryRow, Socket};
 
 use super::call::{MARK, last_rows, number, prepare, text};
 use super::config::{PostgresConfig, Server};
-use super::error::{explain, explain_sign_in, is_handshake, may_be_refused_option};
+use super::error::{explain, explain_authentication, is_handshake, may_be_refused_option};
 use super::settings::{self, FORGET_SESSIONS_READ_ONLY, ReadOnlyDefault, timeout_millis};
 #[cfg(feature = "rustls")]
 use super::tls::{Connector, Encrypted};
@@ -72,11 +72,12 @@ pub(super) async fn greet(
 ) -> StoreResult<Option<Link>> {
     let name = if channel.is_some() { "distlock listener" } else { "distlock" };
     let mark = channel.unwrap_or("requests");
-    let mut opened = sign_in(config, server, address, name, Some(mark)).await;
+    let mut opened = authenticate(config, server, address, name, Some(mark)).await;
     if opened.as_ref().is_err_and(may_be_refused_option) {
-        opened = sign_in(config, server, address, name, None).await;
+        opened = authenticate(config, server, address, name, None).await;
     }
-    let (client, mut reader) = opened.map_err(|error| explain_sign_in(&error, &server.name))?;
+    let (client, mut reader) =
+        opened.map_err(|error| explain_authentication(&error, &server.name))?;
     let explained = |error| explain(&error, &server.name);
     // Not sooner: the first poll may be on the thread of a blocking caller.
     mute_if_queries_are_logged();
@@ -136,7 +137,7 @@ pub(super) async fn greet(
 
 /// Opens a session that is called `name` unless the URL says otherwise, and has the `mark`.
 #[cfg_attr(not(feature = "rustls"), allow(unused_variables))]
-pub(super) async fn sign_in(
+pub(super) async fn authenticate(
     client: &PostgresConfig,
     server: &Server,
     address: Option<IpAddr>,

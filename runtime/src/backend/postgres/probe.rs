@@ -9,8 +9,8 @@ use tokio_postgres::config::Host;
 
 use super::call::{last_rows, text};
 use super::config::{PostgresConfig, Server};
-use super::error::explain_sign_in;
-use super::greeting::sign_in;
+use super::error::explain_authentication;
+use super::greeting::authenticate;
 use super::migrate::VERSION;
 use crate::backend::toolkit::settings::ConnectionSettings;
 use crate::backend::toolkit::url::StoreUrl;
@@ -50,9 +50,10 @@ impl PostgresProbe {
     /// Opens a session that has the server's own settings.
     pub async fn connect(&mut self) -> Result<(), String> {
         let address = self.server.addresses.first().copied();
-        let opened = sign_in(&self.config, &self.server, address, "distlock doctor", None).await;
+        let opened =
+            authenticate(&self.config, &self.server, address, "distlock doctor", None).await;
         let (client, reader) =
-            opened.map_err(|error| explain_sign_in(&error, self.name()).to_string())?;
+            opened.map_err(|error| explain_authentication(&error, self.name()).to_string())?;
         tokio::spawn(reader);
         self.session = Some(client);
         Ok(())

@@ -8,8 +8,8 @@ use tokio_postgres::Config;
 
 use super::config::{PostgresConfig, Server};
 use super::encryption::Encryption;
+use crate::backend::toolkit::authentication::Authenticator;
 use crate::backend::toolkit::settings::ConnectionSettings;
-use crate::backend::toolkit::sign_in::SignIn;
 use crate::backend::toolkit::tls_parameters::is_about_tls;
 use crate::backend::toolkit::url::{Host, StoreUrl};
 
@@ -59,7 +59,7 @@ impl PostgresConfig {
             tls: None,
             demands_writable,
             sets_commit_mode: options.contains("synchronous_commit"),
-            sign_in: SignIn::new(settings.credentials.clone()),
+            authenticator: Authenticator::new(settings.credentials.clone()),
             settings: settings.clone(),
         })
     }
@@ -172,7 +172,7 @@ fn demands_writable(url: &mut StoreUrl) -> Result<bool, String> {
     }
 }
 
-/// Refuses what would change where locks live, who signs in or how the line is protected.
+/// Refuses what would change where locks live, who authenticates or how the line is protected.
 fn refuse_unsupported(url: &StoreUrl) -> Result<(), String> {
     for (written, _) in url.untaken() {
         let name = written.to_ascii_lowercase();

@@ -9,8 +9,8 @@ use super::connection::tls::Encryption;
 use super::endpoint::Endpoint;
 use super::format::LockFormat;
 use super::url::{DOUBTFUL, PORT, Reader, address, info};
+use crate::backend::toolkit::authentication::Authenticator;
 use crate::backend::toolkit::settings::ConnectionSettings;
-use crate::backend::toolkit::sign_in::SignIn;
 #[cfg(feature = "rustls")]
 use crate::backend::toolkit::tls::Tls;
 use crate::backend::toolkit::url::StoreUrl;
@@ -23,7 +23,7 @@ pub(crate) struct RedisConfig {
     pub(crate) endpoint: Endpoint,
     /// Whether the address may be a piece of a password, so that messages must not show it.
     pub(crate) is_doubtful: bool,
-    pub(crate) sign_in: SignIn,
+    pub(crate) authenticator: Authenticator,
     /// Encrypts connections to endpoints that ask for it.
     #[cfg(feature = "rustls")]
     pub(crate) encryption: Option<Encryption>,
@@ -69,7 +69,7 @@ impl RedisConfig {
         Self {
             endpoint,
             is_doubtful: false,
-            sign_in: SignIn::new(settings.credentials.clone()),
+            authenticator: Authenticator::new(settings.credentials.clone()),
             #[cfg(feature = "rustls")]
             encryption: None,
             names: Arc::default(),

@@ -23,7 +23,7 @@ impl Endpoint {
         }
     }
 
-    /// How to sign in at the server, and where it is if that is fixed.
+    /// How to authenticate at the server, and where it is if that is fixed.
     pub(crate) fn info(&self) -> &ConnectionInfo {
         match self {
             Self::Fixed(info) => info,

@@ -1,7 +1,7 @@
 //! The parts that all Redis URLs have in common: hosts, login, database and TLS.
 //!
 //! Other clients take these from parameters too. A parameter that says where the locks are, who
-//! signs in or whether the line is encrypted is honoured or refused, under each of its usual names.
+//! authenticates or whether the line is encrypted is honoured or refused, under each of its usual names.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -52,7 +52,7 @@ impl Reader<'_> {
             Some(password) => Some(password),
             None => self.take_all(&["password", "pass"])?.pop(),
         };
-        Ok(signing_in(users.pop(), password))
+        Ok(login_of(users.pop(), password))
     }
 
     /// The number in `text`, which comes after `place` in the URL. Parameters must agree with it.
@@ -160,7 +160,7 @@ impl Reader<'_> {
     }
 }
 
-pub(super) fn signing_in(user: Option<String>, password: Option<String>) -> RedisConnectionInfo {
+pub(super) fn login_of(user: Option<String>, password: Option<String>) -> RedisConnectionInfo {
     let settings =
         user.into_iter().fold(RedisConnectionInfo::default(), |it, user| it.set_username(user));
     password.into_iter().fold(settings, |it, password| it.set_password(password))

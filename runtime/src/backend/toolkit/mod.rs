@@ -1,11 +1,13 @@
 //! What stores share, and what the client needs to construct them.
 //!
 //! [`url`] parses their URLs and hides secrets, `per_runtime` keeps a channel for each runtime,
-//! [`sign_in`] gives credentials and backs off after a refusal, `lookup` finds addresses,
+//! [`authentication`] gives credentials and backs off after a refusal, `lookup` finds addresses,
 //! `batch` combines concurrent requests, and [`reporter`] carries events to the client.
 
 #[cfg(all(feature = "postgres", feature = "rustls"))]
 mod any_host;
+#[allow(dead_code, reason = "for the stores that have accounts")]
+pub(crate) mod authentication;
 #[cfg(any(feature = "postgres", feature = "redis"))]
 pub(super) mod batch;
 #[cfg(any(feature = "etcd", feature = "mysql", feature = "postgres"))]
@@ -26,8 +28,6 @@ pub(super) mod reporter;
 #[cfg(any(feature = "etcd", feature = "zookeeper"))]
 pub(crate) mod servers;
 pub(crate) mod settings;
-#[allow(dead_code, reason = "for the stores that have accounts")]
-pub(crate) mod sign_in;
 #[cfg(feature = "rustls")]
 pub(crate) mod tls;
 pub(crate) mod tls_parameters;

@@ -1,4 +1,4 @@
-//! Connects to a server and signs in, in the dialect that it or a proxy in front of it speaks.
+//! Connects to a server and authenticates, in the dialect that it or a proxy in front of it speaks.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ pub(crate) enum Dialect {
     KeysOnly,
 }
 
-/// A connection that is signed in. It is in database 0.
+/// A connection that is authenticated. It is in database 0.
 pub(crate) struct Dialed {
     pub(crate) redis: MultiplexedConnection,
     /// The connection ends when this is dropped.
@@ -50,7 +50,7 @@ impl Dialer {
         Self { sockets, dialects: Arc::default() }
     }
 
-    /// Connects and signs in.
+    /// Connects and authenticates.
     pub(crate) async fn dial(&self, info: &ConnectionInfo, pushes: Pushes) -> RedisResult<Dialed> {
         let mut dialed = self.negotiate(info, pushes).await?;
         // Nothing has shown yet whether a password is needed. A server that needs one hangs up on
@@ -96,7 +96,7 @@ impl Dialer {
         Ok(dialed)
     }
 
-    /// Connects and signs in without `HELLO`.
+    /// Connects and authenticates without `HELLO`.
     pub(crate) async fn dial_resp2(&self, info: &ConnectionInfo) -> RedisResult<Dialed> {
         let (socket, login) = (self.sockets.open(info).await?, Login::of(info.redis_settings()));
         begin(socket, Dialect::Resp2, login, None).await
@@ -132,7 +132,7 @@ struct Login<'a> {
 }
 
 impl<'a> Login<'a> {
-    /// A user without a password signs in with an empty one, which suits a `nopass` user.
+    /// A user without a password authenticates with an empty one, which suits a `nopass` user.
     fn of(settings: &'a RedisConnectionInfo) -> Option<Self> {
         match (settings.username().unwrap_or(DEFAULT_USER), settings.password()) {
             (DEFAULT_USER, None) => None,
@@ -172,13 +172,13 @@ async fn begin(
         drop(pushes);
     }));
     if let Some(login) = login.filter(|_| dialect != Dialect::Resp3) {
-        sign_in(&mut redis, login, dialect).await?;
+        authenticate(&mut redis, login, dialect).await?;
     }
     Ok(Dialed { redis, io_task, dialect })
 }
 
-/// Signs in by `AUTH`.
-async fn sign_in(
+/// Authenticates by `AUTH`.
+async fn authenticate(
     redis: &mut MultiplexedConnection,
     Login { user, password }: Login<'_>,
     dialect: Dialect,

@@ -1,4 +1,4 @@
-//! Explains why connecting or signing in failed.
+//! Explains why connecting or authenticating failed.
 
 use redis::ConnectionAddr::Tcp;
 use redis::RedisError;
@@ -19,7 +19,7 @@ pub(crate) fn explain(error: &RedisError, server: &Server, found: &FoundServer) 
     if !error::is_wrong_password(error) {
         return explained;
     }
-    let text = if server.config.sign_in.has_closure() {
+    let text = if server.config.authenticator.has_closure() {
         format!("wrong password for redis at {}", found.address)
     } else if found.info.redis_settings().password().is_none() {
         format!(

@@ -1,4 +1,4 @@
-//! Opening a connection: finding the primary, signing in, the introduction, subscribing.
+//! Opening a connection: finding the primary, authenticating, the introduction, subscribing.
 
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -31,7 +31,7 @@ pub(crate) struct Opened {
     pub(crate) is_subscribed: bool,
 }
 
-/// Finds the server, connects, signs in, checks the user's rights, loads the scripts, and
+/// Finds the server, connects, authenticates, checks the user's rights, loads the scripts, and
 /// subscribes to `channels` if there are any: each round trip within the connect timeout. The
 /// first of them gets a message for a test, so it should not be one for all clients.
 ///
@@ -49,7 +49,7 @@ pub(crate) async fn open(
     let opening = async {
         loop {
             let found = server.find().await?;
-            let turn = server.config.sign_in.begin(&found.address, limit).await?;
+            let turn = server.config.authenticator.begin(&found.address, limit).await?;
             let (found, owner) = (&*known.insert(found.with(turn.credentials.as_ref())), &owner);
             let addresses = server.dialer.sockets.addresses(&found.info).await;
             let addresses = addresses.map_err(|error| explain(&error, server, found))?;

@@ -51,7 +51,7 @@ impl Sentinels {
         pushes: Pushes,
     ) -> StoreResult<Dialed> {
         // There is no closure to wait for.
-        let turn = self.sign_in.begin(&sentinel.addr().to_string(), Duration::ZERO).await?;
+        let turn = self.authenticator.begin(&sentinel.addr().to_string(), Duration::ZERO).await?;
         turn.end(dialer.dial(sentinel, pushes).await.map_err(|error| explain(&error, sentinel)))
     }
 }

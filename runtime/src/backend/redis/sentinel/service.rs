@@ -9,7 +9,7 @@ use redis::{ConnectionAddr, ConnectionInfo};
 
 use crate::backend::redis::found::FoundServer;
 use crate::backend::redis::url::DOUBTFUL;
-use crate::backend::toolkit::sign_in::SignIn;
+use crate::backend::toolkit::authentication::Authenticator;
 
 /// The sentinels of a service.
 #[derive(Clone)]
@@ -18,13 +18,13 @@ pub(crate) struct Sentinels {
     pub(super) sentinels: Arc<[ConnectionInfo]>,
     /// The hosts of the sentinels.
     pub(crate) names: Arc<[String]>,
-    /// How to connect to and sign in at the service's servers. The address is a placeholder.
+    /// How to connect to and authenticate at the service's servers. The address is a placeholder.
     pub(super) server: Arc<ConnectionInfo>,
     /// Whether the URL has an `@` after the hosts. That is valid, but hosts and service may then be
     /// parts of an unencoded password, as in `app:1/secret?@host/service`.
     pub(super) may_show_password: bool,
     /// The sentinels have accounts of their own.
-    pub(super) sign_in: SignIn,
+    pub(super) authenticator: Authenticator,
 }
 
 /// The primary of a service, as one sentinel names it.
@@ -37,7 +37,7 @@ pub(super) struct Primary {
 }
 
 impl Sentinels {
-    /// How to sign in at the primary.
+    /// How to authenticate at the primary.
     pub(crate) fn server(&self) -> &ConnectionInfo {
         &self.server
     }

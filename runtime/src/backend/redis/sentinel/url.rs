@@ -4,8 +4,8 @@
 //! login is among the parameters.
 
 use super::service::Sentinels;
-use crate::backend::redis::url::{Reader, address, info, signing_in};
-use crate::backend::toolkit::sign_in::SignIn;
+use crate::backend::redis::url::{Reader, address, info, login_of};
+use crate::backend::toolkit::authentication::Authenticator;
 use crate::backend::toolkit::url::StoreUrl;
 
 pub(crate) fn read(url: &mut StoreUrl) -> Result<Sentinels, String> {
@@ -31,7 +31,7 @@ pub(crate) fn read(url: &mut StoreUrl) -> Result<Sentinels, String> {
     reader.take_protocol();
 
     let user = reader.take_all(&["sentinel_user", "sentinel_username"])?.pop();
-    let login = signing_in(user, reader.take_all(&["sentinel_password"])?.pop());
+    let login = login_of(user, reader.take_all(&["sentinel_password"])?.pop());
     let sentinels_have_tls = match reader.take_all(&["sentinel_tls"])?.pop().as_deref() {
         None => has_tls,
         Some("no" | "false") => false,
@@ -46,7 +46,7 @@ pub(crate) fn read(url: &mut StoreUrl) -> Result<Sentinels, String> {
     }
     let at = |host| info(address(host, sentinels_have_tls), login.clone());
     Ok(Sentinels {
-        sign_in: SignIn::default(),
+        authenticator: Authenticator::default(),
         service: service.into(),
         names: hosts.iter().map(|host| host.name.clone()).collect(),
         server: info(address(hosts[0].clone(), has_tls), settings).into(),

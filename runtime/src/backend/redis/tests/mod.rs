@@ -41,7 +41,7 @@ async fn a_unix_socket_serves_as_well() {
 }
 
 impl RedisServer {
-    /// A client that signs in as the user `name`, who may only do what `rules` say.
+    /// A client that authenticates as the user `name`, who may only do what `rules` say.
     fn backend_as(&self, name: &str, rules: &[&str]) -> RedisBackend {
         let mut words = vec!["ACL", "SETUSER", name, "reset", "resetchannels", "on", ">secret"];
         words.extend(rules);

@@ -1,4 +1,4 @@
-//! Decides with which credentials a client signs in, and when it may try again after a refusal.
+//! Decides with which credentials a client authenticates, and when it may try again after a refusal.
 //!
 //! Servers lock an account after too many wrong passwords, and the application may use the same
 //! account. So all connections of a client pause together. Each server has a pause of its own:
@@ -20,9 +20,9 @@ use crate::util::mutex::Mutex;
 use crate::util::own_thread;
 use crate::util::slow_step::SlowStep;
 
-/// The sign-ins of one client. Clones share what they learn.
+/// Authenticates the connections of one client. Clones share what they learn.
 #[derive(Clone, Default)]
-pub(crate) struct SignIn {
+pub(crate) struct Authenticator {
     ask: Option<AskCredentials>,
     asking: SlowStep<Credentials>,
     /// By server, until that server accepts the client.
@@ -31,9 +31,9 @@ pub(crate) struct SignIn {
     denials: Arc<Mutex<Option<(Instant, Instant)>>>,
 }
 
-/// The leave to sign in once.
+/// The permission to authenticate once.
 pub(crate) struct Turn {
-    sign_in: SignIn,
+    authenticator: Authenticator,
     server: String,
     /// What the closure gave. `None` stands for the login in the URL.
     pub(crate) credentials: Option<Credentials>,
@@ -54,7 +54,7 @@ struct Denials {
     until: Instant,
 }
 
-impl SignIn {
+impl Authenticator {
     pub(crate) fn new(ask: Option<AskCredentials>) -> Self {
         Self { ask, ..Self::default() }
     }
@@ -91,7 +91,7 @@ impl SignIn {
                 (password, Instant::now() + pause_after(refusal.paused));
             is_retry = true;
         }
-        Ok(Turn { sign_in: self.clone(), server: server.to_owned(), credentials, is_retry })
+        Ok(Turn { authenticator: self.clone(), server: server.to_owned(), credentials, is_retry })
     }
 
     /// Notes that a session was denied a privilege, and returns whether to replace it. A database
@@ -119,25 +119,27 @@ impl SignIn {
     }
 }
 
-impl fmt::Debug for SignIn {
+impl fmt::Debug for Authenticator {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SignIn").field("has_closure", &self.has_closure()).finish_non_exhaustive()
+        f.debug_struct("Authenticator")
+            .field("has_closure", &self.has_closure())
+            .finish_non_exhaustive()
     }
 }
 
 impl Turn {
-    /// Notes the `outcome` of the sign-in, and returns it as callers should see it.
+    /// Notes the `outcome` of the authentication, and returns it as callers should see it.
     pub(crate) fn end<T>(mut self, outcome: StoreResult<T>) -> StoreResult<T> {
         let mut error = match outcome {
             Err(error) if error.is_about_login => error,
             Err(error) => return Err(error),
             Ok(output) => {
-                self.sign_in.refusals.lock().remove(&self.server);
+                self.authenticator.refusals.lock().remove(&self.server);
                 return Ok(output);
             }
         };
-        self.sign_in.asking.forget();
-        let (mut refusals, now) = (self.sign_in.refusals.lock(), Instant::now());
+        self.authenticator.asking.forget();
+        let (mut refusals, now) = (self.authenticator.refusals.lock(), Instant::now());
         let refusal = refusals.entry(self.server.clone()).or_insert_with(|| Denials {
             error: error.clone(),
             password: self.credentials.take().map(|it| it.password),
@@ -150,7 +152,7 @@ impl Turn {
             refusal.paused += pause_after(refusal.paused);
         }
         let mut source = "";
-        if self.sign_in.has_closure() {
+        if self.authenticator.has_closure() {
             source = "; the `credentials` closure returned this login";
             if refusal.paused < CLOSURE_CATCHES_UP_WITHIN {
                 error.kind = StoreErrorKind::Unavailable;
@@ -168,7 +170,7 @@ impl Drop for Turn {
     fn drop(&mut self) {
         // The server has failed or is silent, so the last refusal is no longer what is wrong.
         if self.is_retry
-            && let Some(refusal) = self.sign_in.refusals.lock().get_mut(&self.server)
+            && let Some(refusal) = self.authenticator.refusals.lock().get_mut(&self.server)
         {
             refusal.until = crate::util::clock::tokio_now();
         }
@@ -204,12 +206,12 @@ mod tests {
 
     const LIMIT: Duration = Duration::from_secs(1);
 
-    /// Signs in ten times a second for five minutes. Returns the seconds at which the server was
+    /// Authenticates ten times a second for five minutes. Returns the seconds at which the server was
     /// asked, which refuses, and the last error.
-    async fn refused_at(sign_in: &SignIn) -> (Vec<u64>, StoreError) {
+    async fn refused_at(authenticator: &Authenticator) -> (Vec<u64>, StoreError) {
         let (start, mut times) = (Instant::now(), Vec::new());
         loop {
-            let outcome = sign_in.begin("a", LIMIT).await.and_then(|turn| {
+            let outcome = authenticator.begin("a", LIMIT).await.and_then(|turn| {
                 times.push(start.elapsed().as_secs());
                 turn.end::<()>(Err(StoreError::permanent("no").about_login()))
             });
@@ -221,9 +223,9 @@ mod tests {
     }
 
     /// Has a closure whose password changes at this interval.
-    fn changing_every(interval: Duration) -> SignIn {
+    fn changing_every(interval: Duration) -> Authenticator {
         let start = Instant::now();
-        SignIn::new(Some(Arc::new(move || {
+        Authenticator::new(Some(Arc::new(move || {
             let password = (start.elapsed().as_millis() / interval.as_millis()).to_string();
             Box::pin(async { Ok(Credentials::password(password)) })
         })))
@@ -231,58 +233,58 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn pauses_grow_to_their_limit_and_concern_one_server() {
-        let sign_in = SignIn::default();
-        let (times, _) = refused_at(&sign_in).await;
+        let authenticator = Authenticator::default();
+        let (times, _) = refused_at(&authenticator).await;
         assert_eq!(times[..8], [0, 1, 2, 3, 4, 5, 7, 9]);
         assert_eq!(times.windows(2).map(|it| it[1] - it[0]).max(), Some(30), "{times:?}");
         assert!(times.len() < 30, "{times:?}");
-        assert!(sign_in.begin("b", LIMIT).await.is_ok());
+        assert!(authenticator.begin("b", LIMIT).await.is_ok());
     }
 
     #[tokio::test(start_paused = true)]
     async fn acceptance_ends_the_run_of_refusals() {
-        let sign_in = SignIn::default();
-        let (first, _) = refused_at(&sign_in).await;
+        let authenticator = Authenticator::default();
+        let (first, _) = refused_at(&authenticator).await;
         sleep(LONGEST_PAUSE).await;
-        let turn = sign_in.begin("a", LIMIT).await.unwrap();
-        assert!(sign_in.begin("a", LIMIT).await.is_err(), "one connection tries at a time");
+        let turn = authenticator.begin("a", LIMIT).await.unwrap();
+        assert!(authenticator.begin("a", LIMIT).await.is_err(), "one connection tries at a time");
         turn.end(Ok(())).unwrap();
-        assert_eq!(refused_at(&sign_in).await.0, first);
+        assert_eq!(refused_at(&authenticator).await.0, first);
     }
 
     #[tokio::test(start_paused = true)]
     async fn outage_neither_lengthens_the_pause_nor_passes_for_a_refusal() {
-        let sign_in = SignIn::default();
+        let authenticator = Authenticator::default();
         let refuse = |turn: Turn| turn.end::<()>(Err(StoreError::permanent("no").about_login()));
-        refuse(sign_in.begin("a", LIMIT).await.unwrap()).unwrap_err();
+        refuse(authenticator.begin("a", LIMIT).await.unwrap()).unwrap_err();
         sleep(SHORTEST_PAUSE).await;
         for _ in 0..20 {
-            let turn = sign_in.begin("a", LIMIT).await.unwrap();
+            let turn = authenticator.begin("a", LIMIT).await.unwrap();
             turn.end::<()>(Err(StoreError::unavailable("down"))).unwrap_err();
             // As when the server is silent.
-            drop(sign_in.begin("a", LIMIT).await.unwrap());
+            drop(authenticator.begin("a", LIMIT).await.unwrap());
         }
 
-        refuse(sign_in.begin("a", LIMIT).await.unwrap()).unwrap_err();
+        refuse(authenticator.begin("a", LIMIT).await.unwrap()).unwrap_err();
 
         sleep(SHORTEST_PAUSE).await;
-        assert!(sign_in.begin("a", LIMIT).await.is_ok());
+        assert!(authenticator.begin("a", LIMIT).await.is_ok());
     }
 
     #[tokio::test(start_paused = true)]
     async fn slow_closure_is_asked_again_after_its_password_was_refused() {
         let start = Instant::now();
-        let sign_in = SignIn::new(Some(Arc::new(move || {
+        let authenticator = Authenticator::new(Some(Arc::new(move || {
             Box::pin(async move {
                 sleep(LIMIT * 3 / 2).await;
                 Ok(Credentials::password(start.elapsed().as_secs().to_string()))
             })
         })));
-        let turn = sign_in.begin("a", LIMIT).await.unwrap();
+        let turn = authenticator.begin("a", LIMIT).await.unwrap();
         turn.end::<()>(Err(StoreError::permanent("no").about_login())).unwrap_err();
         sleep(ASK_EVERY).await;
 
-        let turn = sign_in.begin("a", LIMIT).await.unwrap();
+        let turn = authenticator.begin("a", LIMIT).await.unwrap();
 
         assert_eq!(turn.credentials.as_ref().unwrap().password, "3");
     }
