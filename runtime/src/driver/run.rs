@@ -56,11 +56,11 @@ impl Driver {
         let dispatcher = Dispatcher::new(Arc::clone(&client));
         // Bounded: one task for each release on a caller's channel, and a window of them for each
         // other kind of request.
-        let mut under_way = JoinSet::new();
+        let mut in_flight = JoinSet::new();
         loop {
             // Created before the table is read, so that no later change is missed.
             let woken = client.wake_driver.notified();
-            let (work, wake_at) = self.plan(under_way.len());
+            let (work, wake_at) = self.plan(in_flight.len());
             for (lock, loss, _) in &work.holds.lost {
                 client.report_loss(lock, *loss);
             }
@@ -72,7 +72,7 @@ impl Driver {
             }
             for work in dispatcher.tasks_for(work) {
                 match self.location {
-                    DriverLocation::OwnThread => drop(under_way.spawn(task::adopted(work))),
+                    DriverLocation::OwnThread => drop(in_flight.spawn(task::adopted(work))),
                     // The store answers at the first poll, so nothing stays half done if the
                     // runtime is not polled any more.
                     DriverLocation::Runtime(_) => work.await,
@@ -82,10 +82,10 @@ impl Driver {
                 biased;
                 () = woken => None,
                 () = sleep_until(&client, wake_at) => None,
-                Some(finished) = under_way.join_next() => Some(finished),
+                Some(finished) = in_flight.join_next() => Some(finished),
             };
             // A task that panicked has not recorded its reply. Returning retries everything.
-            while let Some(result) = finished.take().or_else(|| under_way.try_join_next()) {
+            while let Some(result) = finished.take().or_else(|| in_flight.try_join_next()) {
                 if result.is_err() {
                     return;
                 }

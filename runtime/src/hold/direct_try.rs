@@ -146,7 +146,7 @@ impl<'a> DirectTry<'a> {
         if progress(&client.table()) == ReleaseProgress::None {
             return Ok(false);
         }
-        let is_over = |table: &LockTable| progress(table) != ReleaseProgress::UnderWay;
+        let is_over = |table: &LockTable| progress(table) != ReleaseProgress::InFlight;
         within(self.left(), pin!(client.wait_until(&client.release_answered, is_over))).await?;
         Ok(true)
     }

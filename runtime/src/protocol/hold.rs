@@ -446,7 +446,7 @@ mod tests {
     }
 
     #[test]
-    fn no_second_renewal_while_one_is_under_way() {
+    fn no_second_renewal_while_one_is_in_flight() {
         let mut hold = hold_from(at(0), None);
         assert_eq!(hold.step(at(4_000)), Step::Renew);
 

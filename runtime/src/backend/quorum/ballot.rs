@@ -37,7 +37,7 @@ pub(super) struct State {
 #[cfg_attr(test, derive(Debug, PartialEq, Eq, Hash))]
 struct Trace {
     /// The number of requests in flight that may set the value.
-    under_way: u32,
+    in_flight: u32,
     /// The time until which a request that got no reply may still take effect.
     doubt_until: Timestamp,
     is_set: bool,
@@ -45,7 +45,7 @@ struct Trace {
 
 impl State {
     pub(super) fn new(nodes: usize) -> Self {
-        let nothing = Trace { under_way: 0, doubt_until: Timestamp::ZERO, is_set: false };
+        let nothing = Trace { in_flight: 0, doubt_until: Timestamp::ZERO, is_set: false };
         Self { over: false, lease: Duration::ZERO, traces: vec![nothing; nodes] }
     }
 
@@ -57,14 +57,14 @@ impl State {
             return false;
         }
         self.lease = self.lease.max(lease);
-        self.traces[node].under_way += 1;
+        self.traces[node].in_flight += 1;
         true
     }
 
     /// Records the reply to a request from `begin`. `is_set` is whether the node now has the value.
     pub(super) fn answered(&mut self, node: usize, is_set: bool) {
         let trace = &mut self.traces[node];
-        trace.under_way -= 1;
+        trace.in_flight -= 1;
         trace.is_set |= is_set;
     }
 
@@ -72,7 +72,7 @@ impl State {
     pub(super) fn unanswered(&mut self, node: usize, now: Timestamp) {
         let until = now + self.lease;
         let trace = &mut self.traces[node];
-        trace.under_way -= 1;
+        trace.in_flight -= 1;
         trace.doubt_until = trace.doubt_until.max(until);
         // If the request takes effect late, the value outlasts `doubt_until`.
         trace.is_set = true;
@@ -90,7 +90,7 @@ impl State {
     /// Records that a request sent at `now` found the value absent from `node`, or deleted it.
     pub(super) fn found_gone(&mut self, node: usize, now: Timestamp) {
         let trace = &mut self.traces[node];
-        let may_come = trace.under_way > 0 || trace.doubt_until > now;
+        let may_come = trace.in_flight > 0 || trace.doubt_until > now;
         trace.is_set &= may_come;
     }
 
@@ -102,13 +102,13 @@ impl State {
     /// Whether a delete sent to `node` at `now` is final: no request can set the value afterwards.
     pub(super) fn is_certain(&self, node: usize, now: Timestamp) -> bool {
         let trace = self.traces[node];
-        self.over && trace.under_way == 0 && trace.doubt_until <= now
+        self.over && trace.in_flight == 0 && trace.doubt_until <= now
     }
 
     /// The time until which a request sent to `node` may still take effect.
     pub(super) fn last_effect(&self, node: usize, now: Timestamp) -> Timestamp {
         let trace = self.traces[node];
-        if trace.under_way > 0 { now + self.lease } else { trace.doubt_until }
+        if trace.in_flight > 0 { now + self.lease } else { trace.doubt_until }
     }
 
     /// The time by which a value that is set no later than `now` has expired.

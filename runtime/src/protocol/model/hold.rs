@@ -116,7 +116,7 @@ impl Process {
                 continue;
             };
             let progress = met.as_ref().map(|met| self.releases.progress(met, *sent_at));
-            if progress != Some(ReleaseProgress::UnderWay) {
+            if progress != Some(ReleaseProgress::InFlight) {
                 (*met, *sent_at, *tries) = (None, now, 2);
                 let lock = lock.clone();
                 self.send(Route::Callers, Sender::Direct(at), lock, RequestKind::Acquire(LEASE));

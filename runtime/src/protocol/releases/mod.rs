@@ -53,7 +53,7 @@ pub(crate) enum ReleaseProgress {
     /// No release is worth waiting for.
     None,
     /// The first attempt has neither been answered nor failed.
-    UnderWay,
+    InFlight,
     /// A release was settled since the request was sent, perhaps this owner's.
     MaybeDone,
 }
@@ -228,7 +228,7 @@ impl<C: Clone> Releases<C> {
         let soon = now + chance.part_of(FIRST_PAUSE);
         for (id, pending) in &mut self.pending {
             pending.nothing_left = false;
-            // A release that is under way is scheduled again by its answer.
+            // A release that is in flight is scheduled again by its answer.
             if pending.due > soon && pending.due != Timestamp::NEVER {
                 self.due.set(&mut pending.due, *id, soon);
             }
@@ -250,7 +250,7 @@ impl<C: Clone> Releases<C> {
     pub(crate) fn progress(&self, owner: &str, since: Timestamp) -> ReleaseProgress {
         let mut pending = self.pending.values();
         if pending.any(|pending| pending.failures == 0 && *pending.release.lock.owner == *owner) {
-            ReleaseProgress::UnderWay
+            ReleaseProgress::InFlight
         } else if self.settled_at >= since {
             ReleaseProgress::MaybeDone
         } else {

@@ -22,7 +22,7 @@ fn sent(releases: &mut Releases<()>, now: Timestamp) -> Option<ReleaseId> {
 }
 
 #[test]
-fn release_is_repeated_for_a_lease_since_a_renewal_may_be_under_way() {
+fn release_is_repeated_for_a_lease_since_a_renewal_may_be_in_flight() {
     let lock = Lock::new("stock:lock:7".into(), "test/1".into());
     let granted = Granted::new(Timestamp::ZERO, LEASE);
 
@@ -47,7 +47,7 @@ fn release_sent_by_its_caller_is_sent_from_here_only_if_no_answer_comes() {
     assert!(releases.answered_directly(cut, &silence, Timestamp::ZERO));
 
     assert_eq!(sent(&mut releases, Timestamp::ZERO), Some(cut));
-    assert_eq!(releases.progress(&lock.owner, Timestamp::ZERO), ReleaseProgress::UnderWay);
+    assert_eq!(releases.progress(&lock.owner, Timestamp::ZERO), ReleaseProgress::InFlight);
     assert_eq!(sent(&mut releases, Timestamp::ZERO + DIRECT_REPLY_WITHIN), Some(silent));
     let late = releases.answered_directly(silent, &Ok(Released::Gone), Timestamp::ZERO);
     assert!(!late, "what it found may be the doing of the one that was sent from here");

@@ -34,7 +34,7 @@ impl fmt::Debug for Batches {
 
 impl Link for Connection {
     fn is_idle(&self) -> bool {
-        self.state().in_flight.under_way() == 0
+        self.state().in_flight.count() == 0
     }
 
     fn check_in_step(&self) -> StoreResult<()> {

@@ -31,7 +31,7 @@ pub(super) struct Discovery {
 
 #[derive(Debug)]
 struct State {
-    under_way: Option<Attempt<StoreResult<()>>>,
+    in_flight: Option<Attempt<StoreResult<()>>>,
     ended_at: Timestamp,
     /// The delay between `ended_at` and the next attempt.
     pause: Duration,
@@ -82,7 +82,7 @@ impl State {
 impl Discovery {
     pub(super) fn new(connections: &Arc<NodeConnections>) -> Arc<Self> {
         let state = State {
-            under_way: None,
+            in_flight: None,
             ended_at: Timestamp::ZERO,
             pause: Duration::ZERO,
             count: 0,
@@ -139,18 +139,18 @@ impl Discovery {
         state.timer = Some(timer.abort_handle());
     }
 
-    /// Begins an attempt, or joins the one under way. Must be called on a runtime.
+    /// Begins an attempt, or joins the one in flight. Must be called on a runtime.
     fn begin(
         self: &Arc<Self>,
         hint: Option<Address>,
         urgency: Urgency,
     ) -> Attempt<StoreResult<()>> {
         let mut state = self.state.lock();
-        if let Some(attempt) = state.under_way.as_ref().filter(|attempt| attempt.is_running()) {
+        if let Some(attempt) = state.in_flight.as_ref().filter(|attempt| attempt.is_running()) {
             return attempt.clone();
         }
         let (report, attempt) = Attempt::new();
-        state.under_way = Some(attempt.clone());
+        state.in_flight = Some(attempt.clone());
         let pause = match urgency {
             Urgency::AfterBackoff => state.pause,
             Urgency::Now => Duration::ZERO,

@@ -40,8 +40,8 @@ pub(crate) struct InFlight {
 struct State {
     /// The requests in the order of sending, starting with the oldest that has neither ended nor
     /// timed out.
-    under_way: VecDeque<Waiting>,
-    /// The sequence number of the first request in `under_way`.
+    requests: VecDeque<Waiting>,
+    /// The sequence number of the first request in `requests`.
     first: u64,
     /// The number of the first request that no later one has overtaken with its reply.
     first_in_line: u64,
@@ -110,7 +110,7 @@ enum TimerStep {
 impl InFlight {
     pub(crate) fn new(limit: Duration) -> Arc<Self> {
         let state = State {
-            under_way: VecDeque::new(),
+            requests: VecDeque::new(),
             first: 0,
             first_in_line: 0,
             heard_at: Timestamp::ZERO,
@@ -154,9 +154,9 @@ impl InFlight {
             state.endings += 1;
         }
         let endings = state.endings;
-        let number = state.first + state.under_way.len() as u64;
+        let number = state.first + state.requests.len() as u64;
         let sent_at = CLOCK.now();
-        state.under_way.push_back(Waiting { sent_at, phase: Phase::Waits(None) });
+        state.requests.push_back(Waiting { sent_at, phase: Phase::Waits(None) });
         let has_timer = state.expect_timer(sent_at);
         drop(state);
         if !has_timer {
@@ -220,8 +220,8 @@ impl InFlight {
     }
 
     /// The number of requests in flight, plus finished requests that were sent after the oldest.
-    pub(crate) fn under_way(&self) -> usize {
-        self.state.lock().under_way.len()
+    pub(crate) fn count(&self) -> usize {
+        self.state.lock().requests.len()
     }
 
     /// Checks whether the unfinished request `number` has timed out. If not, registers `waker`.
@@ -269,7 +269,7 @@ impl InFlight {
         let mut state = self.state.lock();
         state.hear(self.last_reply.at());
         while state.oldest_waits_since().is_some_and(|since| since + self.limit <= now) {
-            wakers.extend(state.under_way.pop_front().and_then(|mut oldest| oldest.take_waker()));
+            wakers.extend(state.requests.pop_front().and_then(|mut oldest| oldest.take_waker()));
             state.first += 1;
         }
         state.forget_ended();
@@ -297,7 +297,7 @@ impl State {
 
     /// When the timeout of the oldest request began.
     fn oldest_waits_since(&self) -> Option<Timestamp> {
-        let sent_at = self.under_way.front()?.sent_at;
+        let sent_at = self.requests.front()?.sent_at;
         Some(if self.first < self.first_in_line { sent_at } else { sent_at.max(self.heard_at) })
     }
 
@@ -307,7 +307,7 @@ impl State {
         if !stall.is_zero() {
             self.timer_due = now;
             self.heard_at = now.min(self.heard_at + stall);
-            for waiting in &mut self.under_way {
+            for waiting in &mut self.requests {
                 waiting.sent_at = now.min(waiting.sent_at + stall);
             }
         }
@@ -315,7 +315,7 @@ impl State {
 
     fn find(&mut self, number: u64) -> Option<&mut Waiting> {
         let index = usize::try_from(number.checked_sub(self.first)?).ok()?;
-        self.under_way.get_mut(index)
+        self.requests.get_mut(index)
     }
 
     /// Marks request `number` as ended. Does nothing if it has timed out.
@@ -327,8 +327,8 @@ impl State {
     }
 
     fn forget_ended(&mut self) {
-        while let Some(Waiting { phase: Phase::Ended, .. }) = self.under_way.front() {
-            self.under_way.pop_front();
+        while let Some(Waiting { phase: Phase::Ended, .. }) = self.requests.front() {
+            self.requests.pop_front();
             self.first += 1;
         }
     }
@@ -373,7 +373,7 @@ impl Drop for Timer {
         for has_timer in [true, false] {
             let mut state = self.in_flight.state.lock();
             state.has_timer = has_timer;
-            let wakers = state.under_way.iter_mut().filter_map(Waiting::take_waker).collect();
+            let wakers = state.requests.iter_mut().filter_map(Waiting::take_waker).collect();
             drop(state);
             wake_all(wakers);
         }
@@ -384,7 +384,7 @@ impl fmt::Debug for InFlight {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("InFlight")
             .field("limit", &self.limit)
-            .field("under_way", &self.under_way())
+            .field("count", &self.count())
             .finish_non_exhaustive()
     }
 }

@@ -24,7 +24,7 @@ use tokio::task::unconstrained;
 
 use self::dial::Dialect;
 use self::io_task::IoTask;
-use self::state::{ConnectionState, UnderWay};
+use self::state::{ConnectionState, RequestInFlight};
 use super::command::error::{self, Redirect};
 use super::command::reply::Reader;
 use super::command::request::Request;
@@ -125,14 +125,14 @@ impl Connection {
     /// `Failure`, not followed.
     pub(crate) async fn send(&self, request: &Request) -> Result<Value, Failure> {
         let mode = self.mode_for(request)?;
-        let under_way = self.state.begin(request.role)?;
+        let pending = self.state.begin(request.role)?;
         // Unconstrained: otherwise a task that has used up its coop budget would not send at the
         // first poll, and a later request could overtake this one.
         let round_trip = pin!(unconstrained(self.round_trip(&request.command, mode)));
-        let reply = match under_way.wait(round_trip).await? {
+        let reply = match pending.wait(round_trip).await? {
             // Boxed so that this rare path does not enlarge every request's future.
-            Err(error) => Box::pin(self.fall_back(request, mode, error, under_way)).await,
-            reply => self.finish(under_way, reply),
+            Err(error) => Box::pin(self.fall_back(request, mode, error, pending)).await,
+            reply => self.finish(pending, reply),
         }?;
         if request.role == Role::Takes && self.server.is_untried() && !request.transfers() {
             self.rehearse_before_grant().await?;
@@ -170,7 +170,7 @@ impl Connection {
     }
 
     async fn pipelined(&self, pipeline: &Pipeline, role: Role) -> StoreResult<Vec<Value>> {
-        let under_way = self.state.begin(role)?;
+        let pending = self.state.begin(role)?;
         let mut redis = self.redis.clone();
         let replies = Box::pin(async {
             if self.server.is(Fact::WritableAsReplica) && self.tells_role() {
@@ -178,18 +178,18 @@ impl Connection {
             }
             redis.send_packed_commands(pipeline, 0, pipeline.len()).await
         });
-        let replies = under_way.wait(pin!(unconstrained(replies))).await?;
-        Ok(self.finish(under_way, replies)?)
+        let replies = pending.wait(pin!(unconstrained(replies))).await?;
+        Ok(self.finish(pending, replies)?)
     }
 
     /// Fails if the server says that it has become a replica.
     pub(crate) async fn confirm_primary(&self) -> StoreResult<()> {
         if self.tells_role() {
-            let under_way = self.state.begin(Role::Harmless)?;
+            let pending = self.state.begin(Role::Harmless)?;
             let mut redis = self.redis.clone();
             let asking = pin!(demotion::send_to_primary(&mut redis, redis::pipe()));
-            let reply = under_way.wait(asking).await?;
-            self.finish(under_way, reply)?;
+            let reply = pending.wait(asking).await?;
+            self.finish(pending, reply)?;
         }
         Ok(())
     }
@@ -268,10 +268,14 @@ impl Connection {
     }
 
     /// Records the end of a request, and converts its error.
-    fn finish<T>(&self, mut under_way: UnderWay<'_>, reply: RedisResult<T>) -> Result<T, Failure> {
+    fn finish<T>(
+        &self,
+        mut pending: RequestInFlight<'_>,
+        reply: RedisResult<T>,
+    ) -> Result<T, Failure> {
         // An error reply also proves that the server is alive.
         if reply.as_ref().err().is_none_or(|error| error.code().is_some()) {
-            under_way.answered();
+            pending.answered();
         }
         reply.map_err(|error| Failure {
             redirect: error::redirect(&error),
@@ -292,12 +296,12 @@ impl Connection {
         request: &Request,
         mode: SendMode,
         error: RedisError,
-        mut under_way: UnderWay<'_>,
+        mut pending: RequestInFlight<'_>,
     ) -> Result<Value, Failure> {
         let for_reader =
             || request.for_reader(&error).filter(|_| self.server.has_read_only_scripts());
         let Some(mut command) = request.fallback(&error).or_else(for_reader) else {
-            return self.finish(under_way, Err(error));
+            return self.finish(pending, Err(error));
         };
         if error::is_syntax_error(&error) {
             self.server.note_trust(Trust::Script);
@@ -306,13 +310,13 @@ impl Connection {
             && error::is_unknown_script(&error)
             && let Some(load) = request.load()
         {
-            let loaded = under_way.wait(pin!(self.round_trip(&load, SendMode::Plain))).await?;
+            let loaded = pending.wait(pin!(self.round_trip(&load, SendMode::Plain))).await?;
             if loaded.is_err() {
-                return self.finish(under_way, loaded);
+                return self.finish(pending, loaded);
             }
             command.clone_from(&request.command);
         }
-        let (in_flight, endings) = (&self.state.in_flight, under_way.sent.endings);
+        let (in_flight, endings) = (&self.state.in_flight, pending.sent.endings);
         let mut again = pin!(unconstrained(self.round_trip(&command, mode)));
         let first_poll = poll_fn(|context| {
             Poll::Ready(match request.role {
@@ -322,13 +326,13 @@ impl Connection {
         });
         let reply = match first_poll.await {
             Some(Poll::Ready(reply)) => reply,
-            Some(Poll::Pending) => under_way.wait(again).await?,
+            Some(Poll::Pending) => pending.wait(again).await?,
             None => {
-                under_way.answered();
+                pending.answered();
                 return Err(self.overtaken().into());
             }
         };
-        self.finish(under_way, reply)
+        self.finish(pending, reply)
     }
 
     /// Hands the command to the `redis` crate at the first poll. Turns an error reply into `Err`.

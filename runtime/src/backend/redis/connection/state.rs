@@ -95,10 +95,10 @@ impl ConnectionState {
     }
 
     /// Registers a request that is being sent. Fails once the connection is closed.
-    pub(crate) fn begin(&self, role: Role) -> StoreResult<UnderWay<'_>> {
+    pub(crate) fn begin(&self, role: Role) -> StoreResult<RequestInFlight<'_>> {
         self.check()?;
         let sent = self.in_flight.begin(role);
-        Ok(UnderWay { state: self, sent, answered: false })
+        Ok(RequestInFlight { state: self, sent, answered: false })
     }
 
     /// Marks the connection as open. Fails if it has already closed.
@@ -170,13 +170,13 @@ impl fmt::Debug for ConnectionState {
 
 /// A request in flight. If dropped without a reply, by a timeout or by cancellation, it counts as
 /// unanswered. So a dead connection is detected even if no call waits for the full timeout.
-pub(crate) struct UnderWay<'a> {
+pub(crate) struct RequestInFlight<'a> {
     state: &'a ConnectionState,
     pub(crate) sent: Sent,
     answered: bool,
 }
 
-impl UnderWay<'_> {
+impl RequestInFlight<'_> {
     /// Waits for `reply`, until the request times out.
     pub(crate) async fn wait<F: Future>(&self, reply: Pin<&mut F>) -> StoreResult<F::Output> {
         let reply = self.state.in_flight.within_limit(self.sent, reply).await;
@@ -191,7 +191,7 @@ impl UnderWay<'_> {
     }
 }
 
-impl Drop for UnderWay<'_> {
+impl Drop for RequestInFlight<'_> {
     fn drop(&mut self) {
         if !self.answered && self.state.in_flight.given_up(self.sent) {
             let (address, limit) = (&self.state.address, self.state.in_flight.limit());

@@ -115,7 +115,7 @@ async fn a_disconnect_closes_the_channels_and_is_told() {
 }
 
 #[tokio::test]
-async fn a_request_under_way_at_a_disconnect_fails_at_once() {
+async fn a_request_in_flight_at_a_disconnect_fails_at_once() {
     let server = RedisServer::start();
     let channel = server.backend().open().await.unwrap();
     server.pause();

@@ -77,16 +77,16 @@ pub(crate) trait Batched: Sized + Send + 'static {
 pub(crate) struct Batcher<R: Batched> {
     state: Mutex<State<R>>,
     /// See [`Batched::BATCHES_IN_FLIGHT`].
-    in_flight: Option<Arc<Semaphore>>,
+    permits: Option<Arc<Semaphore>>,
 }
 
 /// Invariant: while `waiting` is not empty, a [`BatchSender`] is about to send it or to give it up, and a
 /// [`BackupSender`] runs, or ended with its runtime.
 struct State<R: Batched> {
-    /// How many requests must be under way for the next one to wait for others.
+    /// How many requests must be in flight for the next one to wait for others.
     many: usize,
     /// How many requests were sent and not answered.
-    under_way: usize,
+    in_flight: usize,
     /// The number of further batches for which requests wait, however few are in flight. Tasks that
     /// run in lockstep briefly leave none in flight, and each lone request would cost a write.
     crowded_for: usize,
@@ -110,7 +110,7 @@ enum Joined<R: Batched> {
 }
 
 /// Counts this number of requests as in flight until dropped.
-struct UnderWay<R: Batched>(Arc<Batcher<R>>, usize);
+struct InFlight<R: Batched>(Arc<Batcher<R>>, usize);
 
 /// On drop, waits for a batch that is being sent at that moment. It is dropped after the reply's
 /// receiver, so a cancelled request has then either been sent or never will be (unless it
@@ -121,7 +121,7 @@ struct Leaving<'a, R: Batched>(&'a Batcher<R>);
 struct SentBatch<R: Batched> {
     callers: Vec<ReplySender<R>>,
     replies: BoxFuture<Vec<StoreResult<R::Reply>>>,
-    _under_way: UnderWay<R>,
+    _in_flight: InFlight<R>,
 }
 
 /// The task that sends the next batch. If it is dropped before that, with its runtime, the batch is given up:
@@ -143,13 +143,13 @@ impl<R: Batched> Default for Batcher<R> {
     fn default() -> Self {
         let state = Mutex::new(State {
             many: many_here(),
-            under_way: 0,
+            in_flight: 0,
             crowded_for: 0,
             batches_sent: 0,
             has_backup: false,
             waiting: Vec::new(),
         });
-        Self { state, in_flight: R::BATCHES_IN_FLIGHT.map(|most| Arc::new(Semaphore::new(most))) }
+        Self { state, permits: R::BATCHES_IN_FLIGHT.map(|most| Arc::new(Semaphore::new(most))) }
     }
 }
 
@@ -173,7 +173,7 @@ impl<R: Batched> Batcher<R> {
         let may_join = request.may_join(connection);
         let reply = match self.join(request, may_join) {
             Joined::Alone(request) => {
-                let _under_way = UnderWay(Arc::clone(self), 1);
+                let _in_flight = InFlight(Arc::clone(self), 1);
                 // Boxed so that this large future does not enlarge every batched request.
                 return Box::pin(request.alone(connection)).await;
             }
@@ -197,11 +197,11 @@ impl<R: Batched> Batcher<R> {
     fn join(&self, request: R, may_join: bool) -> Joined<R> {
         let mut state = self.state.lock();
         let joins = match state.waiting.first() {
-            None => may_join && (state.under_way >= state.many || state.crowded_for > 0),
+            None => may_join && (state.in_flight >= state.many || state.crowded_for > 0),
             Some((first, _)) => may_join && first.fits(&request),
         };
         if !joins {
-            state.under_way += 1;
+            state.in_flight += 1;
             return Joined::Alone(request);
         }
         let (caller, reply) = oneshot::channel();
@@ -234,8 +234,8 @@ impl<R: Batched> BatchSender<R> {
     }
 
     async fn run(mut self, connection: Arc<R::Link>, yields: usize) {
-        let _permit = match &self.batcher.in_flight {
-            Some(in_flight) => Arc::clone(in_flight).acquire_owned().await.ok(),
+        let _permit = match &self.batcher.permits {
+            Some(permits) => Arc::clone(permits).acquire_owned().await.ok(),
             None => None,
         };
         for _ in 0..yields {
@@ -250,7 +250,7 @@ impl<R: Batched> BatchSender<R> {
             // Outside the mutex: a runtime that shuts down drops the task at once, which locks it.
             Self::spawn(&self.batcher, connection, MOST_YIELDS);
         }
-        let Some(SentBatch { callers, replies, _under_way }) = sent else { return };
+        let Some(SentBatch { callers, replies, _in_flight }) = sent else { return };
         for (caller, reply) in callers.into_iter().zip(replies.await) {
             // The caller may have been cancelled.
             let _ = caller.send(reply);
@@ -282,10 +282,10 @@ impl<R: Batched> BatchSender<R> {
             return (None, has_rest);
         }
         let count = requests.len();
-        state.under_way += count;
+        state.in_flight += count;
         state.crowded_for = match state.many {
             1 => usize::from(count > 1),
-            many if state.under_way > many => CROWDED_FOR,
+            many if state.in_flight > many => CROWDED_FOR,
             _ => state.crowded_for.saturating_sub(1),
         };
         state.batches_sent += 1;
@@ -294,8 +294,8 @@ impl<R: Batched> BatchSender<R> {
             replies = Box::pin(ready(early));
         }
         drop(state);
-        let _under_way = UnderWay(Arc::clone(&self.batcher), count);
-        (Some(SentBatch { callers, replies, _under_way }), has_rest)
+        let _in_flight = InFlight(Arc::clone(&self.batcher), count);
+        (Some(SentBatch { callers, replies, _in_flight }), has_rest)
     }
 }
 
@@ -339,9 +339,9 @@ impl<R: Batched> Drop for BackupSender<R> {
     }
 }
 
-impl<R: Batched> Drop for UnderWay<R> {
+impl<R: Batched> Drop for InFlight<R> {
     fn drop(&mut self) {
-        self.0.state.lock().under_way -= self.1;
+        self.0.state.lock().in_flight -= self.1;
     }
 }
 

@@ -24,9 +24,9 @@ async fn a_request_that_is_forgotten_holds_up_no_memory() {
         in_flight.answered(number);
     }
     assert!(
-        in_flight.state.lock().under_way.is_empty(),
+        in_flight.state.lock().requests.is_empty(),
         "{}",
-        in_flight.state.lock().under_way.len()
+        in_flight.state.lock().requests.len()
     );
 }
 
