@@ -52,7 +52,7 @@
 //! | giving up hid the time-out behind a failed release | `wire::waiter_that_times_out_leaves_with_one_script` |
 //! | dropping a guard blocked the thread | `network::releases::drop_never_blocks` |
 //! | `wait` did not bound a call while Redis was away | `network::outages::wait_bounds_a_call_whatever_the_network_does`, `server::outages::wait_bounds_a_call_on_a_frozen_server` |
-//! | a wrong password looked like an outage | `server::rights` |
+//! | a wrong password looked like an outage | `server::permissions` |
 //! | contention and outage looked alike | `waiting::bounds::time_out_under_contention_is_no_failure_of_the_store`, `network::outages` |
 //!
 //! | a waiter that misses its turn, because | tried by |
@@ -62,7 +62,7 @@
 //! | the holder was killed | `processes::killed_holder_costs_its_lease` |
 //! | the holder took longer than a place in the queue lasts | `waiting::order::waiters_of_a_very_long_hold_keep_their_places` |
 //! | a first failed subscription spoilt the client | `network::messages::cut_at_the_first_subscription_is_recovered_from` |
-//! | its user may not use channels | `server::rights::user_without_channels_is_served_all_the_same` |
+//! | its user may not use channels | `server::permissions::user_without_channels_is_served_all_the_same` |
 //!
 //! | calls that fail after a failover, because | tried by |
 //! |---|---|

@@ -9,9 +9,9 @@ mod finding;
 mod locks;
 #[cfg(feature = "mysql")]
 mod mysql;
+mod permissions;
 mod postgres;
 mod redis;
-mod rights;
 mod tokens;
 
 pub(crate) async fn examine(

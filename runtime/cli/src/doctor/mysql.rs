@@ -22,7 +22,7 @@ pub(super) async fn check(url: &str) -> Vec<Finding> {
 async fn check_server(url: &str) -> Result<Vec<Finding>, String> {
     let mut session = MysqlSession::open(url).await?;
     let server = Settings::of(session.ask(SETTINGS).await?);
-    // These two need rights that an application seldom has, and are left out without them.
+    // These two need permissions that an application seldom has, and are left out without them.
     let is_replica = session.ask("SHOW REPLICA STATUS").await.is_ok_and(|rows| !rows.is_empty());
     let transactions = session.ask(OLD_TRANSACTIONS).await.unwrap_or_default();
 

@@ -1,4 +1,4 @@
-//! PostgreSQL: version, tables and rights, the roles of the hosts, and the settings that a client
+//! PostgreSQL: version, tables and permissions, the roles of the hosts, and the settings that a client
 //! cannot change for itself.
 
 use std::time::Duration;
@@ -94,7 +94,7 @@ fn roles(hosts: &[Host]) -> Option<Finding> {
 
 async fn check_server(Host { server, role, .. }: &Host) -> Vec<Finding> {
     let mut findings = Vec::from_iter(version(server).await);
-    findings.extend(rights(server).await);
+    findings.extend(permissions(server).await);
     if server.forgoes_tls().await {
         let text = "the server offers TLS, but the URL has no sslmode: nothing is encrypted";
         let remedy = "add sslmode=require to the URL, or sslmode=disable if that is intended";
@@ -123,7 +123,7 @@ async fn version(server: &Server) -> Option<Finding> {
     })
 }
 
-async fn rights(server: &Server) -> Vec<Finding> {
+async fn permissions(server: &Server) -> Vec<Finding> {
     let user = server.ask("SELECT quote_ident(current_user)").await.unwrap_or_default();
     if server.ask("SELECT 1 FROM pg_namespace WHERE nspname = 'distlock'").await.is_none() {
         let finding = Finding::wrong("rights", "the tables of distlock are missing");

@@ -1,4 +1,4 @@
-//! A Redis server: version, rights, eviction, replicas, clock, and the rehearsal of a lock.
+//! A Redis server: version, permissions, eviction, replicas, clock, and the rehearsal of a lock.
 
 use std::collections::HashMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -8,7 +8,7 @@ use redis::aio::MultiplexedConnection;
 use redis::cmd;
 
 use super::finding::Finding;
-use super::rights;
+use super::permissions;
 use crate::text::time;
 
 /// Checks each Redis server of the store, if it has any.
@@ -53,7 +53,7 @@ async fn check_server(server: &ExaminedServer, scheme: &str) -> Vec<Finding> {
         return vec![Finding::note("settings", text)];
     }
     let mut findings = Vec::from_iter(info.as_ref().ok().and_then(Info::version));
-    findings.push(rights::check(server, scheme, &mut connection).await);
+    findings.push(permissions::check(server, scheme, &mut connection).await);
     if let Ok(info) = &info {
         findings.extend([info.eviction(), info.replicas()]);
     }

@@ -244,7 +244,7 @@ impl Listener {
     }
 
     async fn connect_again(&mut self) -> bool {
-        // A watch may also be refused for good, by a change of the user's rights.
+        // A watch may also be refused for good, by a change of the user's permissions.
         sleep_until(self.next_connect).await;
         self.next_connect = Instant::now() + RECONNECT_PAUSE;
         if self.requests.session.check_login().await.is_err() {

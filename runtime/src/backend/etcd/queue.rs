@@ -152,7 +152,7 @@ pub(super) fn look_at(requests: Vec<RangeRequest>) -> TxnRequest {
     TxnRequest { success: looks.collect(), ..TxnRequest::default() }
 }
 
-/// Builds a transaction that writes nothing, but needs the same rights and majority as a lock.
+/// Builds a transaction that writes nothing, but needs the same permissions and majority as a lock.
 pub(super) fn check_writing(names: &Names) -> TxnRequest {
     let never = Compare {
         result: CompareResult::Less.into(),

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use rustix::fs::{FallocateFlags, FlockOperation, fallocate, flock};
 use uuid::Uuid;
 
-use super::rights::share_like;
+use super::permissions::share_like;
 use crate::util::clock::{Clock, unix_micros};
 use crate::util::mutex::Mutex;
 

@@ -21,7 +21,7 @@ use uuid::Uuid;
 
 use super::counter::Counter;
 use super::lock_file::{self, Attempt, LockFile, Occupant};
-use super::{mount, rights};
+use super::{mount, permissions};
 use crate::backend::{
     Acquired, Contended, Issued, Lock, Released, Renewed, StoreError, StoreResult,
 };
@@ -328,7 +328,7 @@ fn explain(doing: &str, path: &Path, error: &io::Error) -> StoreError {
     let help = match error.kind() {
         ErrorKind::NotADirectory => ": use a dedicated folder for the locks",
         ErrorKind::NotFound => ": create its parent folder first",
-        ErrorKind::PermissionDenied => &rights::advice(path),
+        ErrorKind::PermissionDenied => &permissions::advice(path),
         _ if error.raw_os_error() == Some(rustix::io::Errno::MFILE.raw_os_error()) => {
             ": each held lock is an open file, so raise the limit on open files (ulimit -n)"
         }

@@ -25,7 +25,7 @@ mod counter;
 mod folder;
 mod lock_file;
 mod mount;
-mod rights;
+mod permissions;
 #[cfg(test)]
 pub(crate) mod tests;
 mod url;

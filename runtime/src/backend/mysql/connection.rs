@@ -78,7 +78,7 @@ impl Connection {
             let mut session = NewSession::open(config).await?;
             session.check_for_writing(config).await?;
             if !config.settings.is_read_only {
-                session.check_rights(config).await?;
+                session.check_permissions(config).await?;
             }
             Ok(session)
         };

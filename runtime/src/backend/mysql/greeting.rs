@@ -80,7 +80,7 @@ impl NewSession {
     }
 
     /// Fails if the user lacks a right that the steps need.
-    pub(super) async fn check_rights(&mut self, config: &MysqlConfig) -> StoreResult<()> {
+    pub(super) async fn check_permissions(&mut self, config: &MysqlConfig) -> StoreResult<()> {
         match self.conn.query_drop(self.tables.check()).await {
             // Stay connected if the tables are missing: the first request reports that.
             Err(Error::Server(error)) if is_no_table(&error) => Ok(()),
@@ -140,7 +140,7 @@ async fn connect(server: Opts) -> Result<Conn, Error> {
 }
 
 /// The global settings by which operators and providers take a server out of service. A user with
-/// all rights could write in spite of most. No server has all of them, but each has the first.
+/// all permissions could write in spite of most. No server has all of them, but each has the first.
 const DEMOTIONS: [&str; 5] =
     ["read_only", "innodb_read_only", "transaction_read_only", "tx_read_only", "offline_mode"];
 

@@ -53,7 +53,7 @@ impl ExaminedServer {
         }))
     }
 
-    /// Opens a RESP2 connection that lasts as long as the runtime. Checks no rights.
+    /// Opens a RESP2 connection that lasts as long as the runtime. Checks no permissions.
     pub async fn connect(&self) -> Result<MultiplexedConnection, String> {
         let limit = self.server.config.settings.connect_timeout;
         let connecting = async {

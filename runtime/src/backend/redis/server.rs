@@ -41,8 +41,8 @@ pub(crate) struct Server {
     slot: AtomicU16,
     /// One bit for each [`Fact`] that is known. Relaxed: the bits guard no other data.
     facts: AtomicU16,
-    /// The address at which the user's rights were last checked.
-    rights_at: Mutex<Option<Arc<str>>>,
+    /// The address at which the user's permissions were last checked.
+    permissions_at: Mutex<Option<Arc<str>>>,
     /// What the user has not been told yet.
     warnings: Mutex<Vec<StoreWarning>>,
     /// Finds the primary and watches over it, if sentinels monitor the server.
@@ -129,7 +129,7 @@ impl Server {
             trust: AtomicU8::new(Trust::Untried as u8),
             slot: AtomicU16::new(0),
             facts: AtomicU16::new(0),
-            rights_at: Mutex::default(),
+            permissions_at: Mutex::default(),
             warnings: Mutex::default(),
             #[cfg(feature = "sentinel")]
             primary,
@@ -257,14 +257,14 @@ impl Server {
         self.is(Fact::Proxied) || self.is(Fact::Sharded)
     }
 
-    /// Whether a new connection to `address` must check the user's rights. Always true if the
+    /// Whether a new connection to `address` must check the user's permissions. Always true if the
     /// server hides its role, since the check also detects a replica.
-    pub(crate) fn wants_rights(&self, address: &Arc<str>) -> bool {
-        self.is(Fact::HidesRole) || self.rights_at.lock().as_ref() != Some(address)
+    pub(crate) fn wants_permissions(&self, address: &Arc<str>) -> bool {
+        self.is(Fact::HidesRole) || self.permissions_at.lock().as_ref() != Some(address)
     }
 
-    pub(crate) fn note_rights(&self, address: &Arc<str>) {
-        *self.rights_at.lock() = Some(Arc::clone(address));
+    pub(crate) fn note_permissions(&self, address: &Arc<str>) {
+        *self.permissions_at.lock() = Some(Arc::clone(address));
     }
 
     /// Whether sentinels say where the server is.

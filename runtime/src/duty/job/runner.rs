@@ -127,7 +127,7 @@ impl Runner {
     }
 
     /// Finds out whether the store still refuses, by the claim of a tick that no schedule has. A read
-    /// would not do: it needs other rights.
+    /// would not do: it needs other permissions.
     pub(super) async fn probe(&self) -> Result<(), LockError> {
         match self.claim_request(self.claim_key(PROBE_TICK)).try_acquire().await {
             Ok(_) => self.refusals.served(),

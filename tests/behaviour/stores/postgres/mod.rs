@@ -19,8 +19,8 @@ use crate::programs::processes::{Play, assert_no_overlap, freeze_and_kill_proces
 
 mod commits;
 mod migration;
+mod permissions;
 mod pooler;
-mod rights;
 mod roles;
 mod settings;
 mod sharing;

@@ -3,7 +3,7 @@
 mod data;
 mod load;
 mod outages;
-mod rights;
+mod permissions;
 
 use std::time::Duration;
 

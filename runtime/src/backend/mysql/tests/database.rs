@@ -51,7 +51,7 @@ impl Database {
         self
     }
 
-    /// Creates a user with the rights in `grants`, and returns this database with that user's
+    /// Creates a user with the permissions in `grants`, and returns this database with that user's
     /// login.
     pub(super) fn as_user(&self, grants: &[&str]) -> Self {
         static COUNT: AtomicUsize = AtomicUsize::new(0);

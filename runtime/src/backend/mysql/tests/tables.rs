@@ -1,4 +1,4 @@
-//! Tests of migration, user rights and the cleanup of old rows.
+//! Tests of migration, user permissions and the cleanup of old rows.
 
 use futures_util::future::join_all;
 use testkit::MariadbServer;
@@ -34,9 +34,9 @@ async fn a_database_without_tables_says_what_to_do() {
     assert!(error.message.contains("LockClient::migrate"), "{error}");
 }
 
-/// The rights in the manual are sufficient, and each of them is necessary.
+/// The permissions in the manual are sufficient, and each of them is necessary.
 #[tokio::test]
-async fn a_user_needs_the_rights_of_the_manual() {
+async fn a_user_needs_the_permissions_of_the_manual() {
     let database = Database::new();
     let name = database.name();
     let manual = include_str!("../../../../docs/mysql.md");
@@ -49,15 +49,16 @@ async fn a_user_needs_the_rights_of_the_manual() {
     let user = database.as_user(&grants);
     use_everything(&user).await.unwrap();
     for (at, grant) in grants.iter().enumerate() {
-        let (rights, table) = grant.split_once(" ON ").unwrap();
-        for right in rights.split(", ") {
-            let others: Vec<_> = rights.split(", ").filter(|other| *other != right).collect();
+        let (permissions, table) = grant.split_once(" ON ").unwrap();
+        for permission in permissions.split(", ") {
+            let others: Vec<_> =
+                permissions.split(", ").filter(|other| *other != permission).collect();
             let less = format!("{} ON {table}", others.join(", "));
             let mut grants = grants.clone();
             grants[at] = &less;
-            let error = use_everything(&database.as_user(&grants)).await.expect_err(right);
-            assert!(error.contains("GRANT"), "{right}: {error}");
-            assert!(!error.contains("secret"), "{right}: {error}");
+            let error = use_everything(&database.as_user(&grants)).await.expect_err(permission);
+            assert!(error.contains("GRANT"), "{permission}: {error}");
+            assert!(!error.contains("secret"), "{permission}: {error}");
         }
     }
 }

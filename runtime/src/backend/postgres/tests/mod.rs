@@ -16,7 +16,7 @@ use crate::backend::toolkit::url::StoreUrl;
 
 mod groups;
 mod locked_rows;
-mod rights;
+mod permissions;
 mod rows;
 mod sessions;
 mod urls;

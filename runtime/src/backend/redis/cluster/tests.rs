@@ -221,16 +221,16 @@ async fn subscriptions_end_when_nobody_waits_any_more() {
 }
 
 #[tokio::test]
-async fn the_documented_rights_are_enough() {
+async fn the_documented_permissions_are_enough() {
     let cluster = Visit::begin();
-    let sign_up = |node: &RedisServer, rights: &[&str]| {
+    let sign_up = |node: &RedisServer, permissions: &[&str]| {
         let words = ["ACL", "SETUSER", "app", "reset", "on", ">secret"];
-        node.try_run::<()>(&[&words[..], rights].concat()).is_ok()
+        node.try_run::<()>(&[&words[..], permissions].concat()).is_ok()
     };
     let mut is_first = true;
-    for (number, rights) in documented_rights().iter().enumerate() {
+    for (number, permissions) in documented_permissions().iter().enumerate() {
         // Redis 6.2 rejects parts of the first ACL line.
-        if !cluster.nodes().iter().all(|node| sign_up(node, rights)) {
+        if !cluster.nodes().iter().all(|node| sign_up(node, permissions)) {
             continue;
         }
         cluster.nodes().iter().for_each(|node| node.run::<()>(&["ACL", "LOG", "RESET"]));
@@ -264,7 +264,7 @@ async fn the_documented_rights_are_enough() {
 }
 
 /// The ACL line in the manual, and then the same without what the manual leaves out on Redis 6.2.
-fn documented_rights() -> Vec<Vec<&'static str>> {
+fn documented_permissions() -> Vec<Vec<&'static str>> {
     let docs = include_str!("../../../../docs/cluster.md");
     let line = docs.lines().find_map(|line| line.strip_prefix("ACL SETUSER app on >password "));
     let all: Vec<_> = line.unwrap().split(' ').collect();

@@ -334,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_ends_with_the_link_its_rights_or_its_primary() {
+    fn a_connection_ends_with_the_link_its_permissions_or_its_primary() {
         let broken = RedisError::from(io::Error::from(io::ErrorKind::BrokenPipe));
         assert!(ends_connection(&broken));
         assert!(ends_connection(&server_error("READONLY You can't write")));

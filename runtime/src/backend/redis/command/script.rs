@@ -73,7 +73,7 @@ script! { HELD = "../lua/owner.lua" "../lua/held.lua" }
 script! { LOOK = "../lua/now.lua" "../lua/owner.lua" "../lua/look.lua" }
 script! { PROBE = "../lua/probe.lua" }
 script! { REDISSON_HELD = "../lua/redisson/holder.lua" "../lua/redisson/held.lua" }
-script! { RIGHTS = "../lua/rights.lua" }
+script! { PERMISSIONS = "../lua/permissions.lua" }
 script! { ROUTE = "../lua/route.lua" }
 script! { ROLL = "../lua/roll.lua" }
 #[cfg(feature = "cluster")]
@@ -148,7 +148,7 @@ mod tests {
             &REDISSON_HELD,
             &REDISSON_REPLACE,
             &REPLACE,
-            &RIGHTS,
+            &PERMISSIONS,
             &ROLL,
             &ROUTE,
         ]);

@@ -149,7 +149,7 @@ async fn begin(
     login: Option<Login<'_>>,
     mut pushes: Pushes,
 ) -> RedisResult<Dialed> {
-    // Sending the library's name would cost two more commands per connect, and rights for them.
+    // Sending the library's name would cost two more commands per connect, and permissions for them.
     let mut settings = RedisConnectionInfo::default().set_skip_set_lib_name();
     // We apply our own timeouts: those of the `redis` crate do not cover every step.
     let mut options = AsyncConnectionConfig::new()

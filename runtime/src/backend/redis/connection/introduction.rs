@@ -1,5 +1,5 @@
 //! The first requests on a connection: the database, the server's version and role, the scripts,
-//! the user's rights, the settings that matter to locks, and the rehearsal.
+//! the user's permissions, the settings that matter to locks, and the rehearsal.
 //!
 //! They take one round trip. A reply that says "not now" fails the attempt, so that the questions
 //! are asked again; any other refusal of a question that locks can do without is passed over.
@@ -12,8 +12,8 @@ use redis::{Cmd, Pipeline, RedisError, Value};
 
 use super::dial::{DEFAULT_USER, Dialect, Dialed};
 use super::greeting::{Greeting, evicting_policy, has_writable_replicas};
+use super::permissions::{self, Permissions};
 use super::rehearsal::{self, Verdict};
-use super::rights::{self, Rights};
 use super::sharding;
 use crate::backend::redis::command::{error, script};
 use crate::backend::redis::found::FoundServer;
@@ -34,7 +34,7 @@ struct Questions {
     pipeline: Pipeline,
     database: Range<usize>,
     hello: Range<usize>,
-    rights: Range<usize>,
+    permissions: Range<usize>,
     sharding: Range<usize>,
     replicas: Range<usize>,
     eviction: Range<usize>,
@@ -89,8 +89,8 @@ pub(super) async fn introduce(
         return Err(no_database(&refusal, found));
     }
 
-    // Without `EVAL` the rights have three replies, so this repeats only once.
-    if let [in_full, _] = to(&asked.rights)
+    // Without `EVAL` the permissions have three replies, so this repeats only once.
+    if let [in_full, _] = to(&asked.permissions)
         && error::in_reply(in_full).is_some_and(|error| error::is_unknown_command(&error))
         && dialect != Dialect::KeysOnly
     {
@@ -120,28 +120,28 @@ pub(super) async fn introduce(
     if let [memory] = to(&asked.eviction) {
         server.note_eviction(evicting_policy(memory));
     }
-    if let [.., in_full, by_hash] = to(&asked.rights) {
-        let rights = if server.config.settings.is_read_only {
-            Rights::read_for_looking(in_full, address)?
+    if let [.., in_full, by_hash] = to(&asked.permissions) {
+        let permissions = if server.config.settings.is_read_only {
+            Permissions::read_for_looking(in_full, address)?
         } else {
-            Rights::read(in_full, by_hash, address)?
+            Permissions::read(in_full, by_hash, address)?
         };
-        if rights.is_read_only && !server.is_routed {
+        if permissions.is_read_only && !server.is_routed {
             return Ok(ServerRole::Replica);
         }
         let mut replicas = to(&asked.replicas).first().cloned();
-        if replicas.is_none() && rights.reads_settings && minds_replicas(server, dialect) {
+        if replicas.is_none() && permissions.reads_settings && minds_replicas(server, dialect) {
             let reply = dialed.redis.send_packed_command(&replicas_question()).await;
             replicas = Some(reply.map_err(|error| error::explain(&error, address))?);
         }
         if replicas.as_ref().is_some_and(has_writable_replicas) {
             server.learn(Fact::WritableAsReplica);
         }
-        server.revise(Fact::CannotPublish, rights.denies("publish"));
-        server.revise(Fact::CannotPublishSharded, rights.denies("spublish"));
-        server.note_rights(address);
+        server.revise(Fact::CannotPublish, permissions.denies("publish"));
+        server.revise(Fact::CannotPublishSharded, permissions.denies("spublish"));
+        server.note_permissions(address);
     }
-    // After the rights, whose error names all that is missing.
+    // After the permissions, whose error names all that is missing.
     if let replies @ [_, ..] = to(&asked.rehearsal) {
         finish_rehearsal(server, &dialed.redis, replies, address).await?;
     }
@@ -171,10 +171,10 @@ impl Questions {
     fn new(server: &Server, found: &FoundServer, dialect: Dialect) -> Self {
         let settings = found.info.redis_settings();
         let (takes_any, is_resp3) = (dialect != Dialect::KeysOnly, dialect == Dialect::Resp3);
-        // Once per address: after a failover the new server may have other rights and settings.
-        let is_first = server.wants_rights(&found.address);
+        // Once per address: after a failover the new server may have other permissions and settings.
+        let is_first = server.wants_permissions(&found.address);
         let may_be_proxy = !server.is_routed && !server.follows_sentinels();
-        // Other users are asked once their rights are known, so that `ACL LOG` stays empty.
+        // Other users are asked once their permissions are known, so that `ACL LOG` stays empty.
         let is_default_user = settings.username().is_none_or(|user| user == DEFAULT_USER);
         let wants_replicas = is_first && is_default_user && minds_replicas(server, dialect);
 
@@ -188,7 +188,7 @@ impl Questions {
             asked.add(script::loaded_for(server.config.format).iter().map(|script| script.load()));
         }
         if is_first {
-            asked.rights = asked.add(rights::questions(server));
+            asked.permissions = asked.add(permissions::questions(server));
         }
         if is_first && may_be_proxy {
             asked.sharding = asked.add(sharding::questions());

@@ -31,7 +31,7 @@ pub(crate) struct Opened {
     pub(crate) is_subscribed: bool,
 }
 
-/// Finds the server, connects, authenticates, checks the user's rights, loads the scripts, and
+/// Finds the server, connects, authenticates, checks the user's permissions, loads the scripts, and
 /// subscribes to `channels` if there are any: each round trip within the connect timeout. The
 /// first of them gets a message for a test, so it should not be one for all clients.
 ///

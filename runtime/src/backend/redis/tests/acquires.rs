@@ -58,7 +58,7 @@ async fn an_acquire_that_is_dropped_is_sent_before_its_release_or_never() {
 }
 
 #[tokio::test]
-async fn a_key_without_rights_spoils_no_other_acquire() {
+async fn a_key_without_permissions_spoils_no_other_acquire() {
     let server = RedisServer::start();
     let rules = ["+@all", "~mine:*", "~distlock:*", "&*"];
     let channel = server.backend_as("app", &rules).open().await.unwrap();
@@ -154,9 +154,9 @@ fn a_worker_that_is_blocked_holds_up_no_acquire_of_another_one() {
     });
 }
 
-/// A key without rights must not fail the other fenced acquires of its batch.
+/// A key without permissions must not fail the other fenced acquires of its batch.
 #[tokio::test]
-async fn a_key_without_rights_spoils_no_other_token() {
+async fn a_key_without_permissions_spoils_no_other_token() {
     let server = RedisServer::start();
     let rules = ["+@all", "~mine:*", "~distlock:*", "&*"];
     let channel = server.backend_as("app", &rules).open().await.unwrap();

@@ -1,6 +1,6 @@
 //! Redis-specific tests of inspecting locks and replacing their owners.
 
-use super::rights::documented;
+use super::permissions::documented;
 use super::*;
 use crate::backend::{AdminChannel, Replaced};
 
@@ -29,7 +29,7 @@ async fn a_list_needs_one_more_right_than_locks_do() {
     server.run::<()>(&["SET", "jobs:1", &owner(1), "PX", "60000"]);
     let page = everywhere().await.unwrap();
     assert_eq!(page.locks.iter().map(|(key, _)| &**key).collect::<Vec<_>>(), ["stock:7"]);
-    // The other admin requests need no extra rights.
+    // The other admin requests need no extra permissions.
     assert_eq!(admin.look(&"stock:7".into(), 9).await.unwrap().holders.len(), 1);
     let replaced = admin.replace(None, &lock("stock:7", &owner(8)), LEASE).await.unwrap();
     assert!(matches!(replaced, Replaced::Done { .. }), "{replaced:?}");

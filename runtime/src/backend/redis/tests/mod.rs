@@ -1,4 +1,4 @@
-//! Cases that only Redis has: rights, faults, old servers, runtimes that end.
+//! Cases that only Redis has: permissions, faults, old servers, runtimes that end.
 
 use std::time::Duration;
 
@@ -21,8 +21,8 @@ mod fuzz;
 mod groups;
 mod old;
 mod other_scripts;
+mod permissions;
 mod releases;
-mod rights;
 mod runtimes;
 
 #[cfg(unix)]

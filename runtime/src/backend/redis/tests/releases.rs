@@ -138,7 +138,7 @@ async fn a_caller_that_leaves_takes_no_other_release_with_it() {
 }
 
 #[tokio::test]
-async fn a_key_without_rights_spoils_no_other_release() {
+async fn a_key_without_permissions_spoils_no_other_release() {
     let server = RedisServer::start();
     let rules = ["+@all", "~mine:*", "~distlock:*", "&*"];
     let channel = server.backend_as("app", &rules).open().await.unwrap();

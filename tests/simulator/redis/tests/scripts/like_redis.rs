@@ -21,7 +21,7 @@ fn our_scripts_answer_publish_and_store_alike() {
         let mut workload = Workload::new(seed);
         for _ in 0..200 {
             let call = workload.call();
-            if pair.has_version_7 || call.script != "RIGHTS" {
+            if pair.has_version_7 || call.script != "PERMISSIONS" {
                 pair.compare(&call.words(), &format!("seed {seed}: {call:?}"));
             }
             // What time and other programs do.

@@ -78,7 +78,7 @@ impl Workload {
                 let (former, owner) = self.pick(&pairs);
                 (vec![lock, holders], vec![former, owner, lease])
             }
-            "RIGHTS" => (vec!["distlock:rights"], vec!["distlock:rights"]),
+            "PERMISSIONS" => (vec!["distlock:rights"], vec!["distlock:rights"]),
             "ROLL" => (vec!["roll"], vec![keep, "5", alone, "7", member]),
             "WAKE" => (vec![queue, waiters], vec![lock, claim]),
             _ => panic!("say here how {script} is called"),

@@ -1,4 +1,4 @@
-//! Users with restricted ACL rights.
+//! Users with restricted ACL permissions.
 
 use super::releases::{held, release_at_once};
 use super::*;
@@ -76,7 +76,7 @@ pub(super) fn documented(user: &str) -> Vec<&'static str> {
 }
 
 #[tokio::test]
-async fn the_documented_rights_are_enough() {
+async fn the_documented_permissions_are_enough() {
     let server = RedisServer::start();
     server.run::<()>(&documented("app"));
     let url = format!("redis://app:password@{}", server.address());
@@ -115,7 +115,7 @@ async fn several_at_once(channel: &dyn Channel) {
 #[tokio::test]
 async fn none_of_the_documented_commands_can_be_spared() {
     let all = documented("app");
-    // The rights that the manual lists as optional.
+    // The permissions that the manual lists as optional.
     let spared = ["+hello", "+info", "+mget", "+publish", "+subscribe", "+script|load"];
     let server = RedisServer::start();
     // A script fails at the first command that it may not run.

@@ -1,7 +1,7 @@
-//! Checks the user's ACL rights when a connection is opened.
+//! Checks the user's ACL permissions when a connection is opened.
 //!
 //! A user who may take a lock, but not release it, would leave each lock held until its lease
-//! expires. So the rights are checked before any lock is taken.
+//! expires. So the permissions are checked before any lock is taken.
 
 use redis::{Cmd, Value};
 
@@ -10,9 +10,9 @@ use crate::backend::redis::command::script;
 use crate::backend::redis::server::{Fact, Server};
 use crate::backend::{StoreError, StoreResult};
 
-/// The rights of a user. If the server does not tell them, everything counts as allowed.
+/// The permissions of a user. If the server does not tell them, everything counts as allowed.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Rights {
+pub(crate) struct Permissions {
     /// Whether the server refuses writes as a replica does.
     pub(crate) is_read_only: bool,
     /// Whether the user is known to be allowed `CONFIG GET`.
@@ -21,7 +21,7 @@ pub(crate) struct Rights {
     denied: Vec<String>,
 }
 
-/// The commands that probe the rights, with one reply each. On a cluster node they declare no key.
+/// The commands that probe the permissions, with one reply each. On a cluster node they declare no key.
 pub(crate) fn questions(server: &Server) -> Vec<Cmd> {
     let is_node = server.is(Fact::Clustered);
     let call = |script: &script::Script| {
@@ -32,17 +32,17 @@ pub(crate) fn questions(server: &Server) -> Vec<Cmd> {
         call.arg(KEY);
         call
     };
-    let mut commands = server.uncached(&script::RIGHTS, call(&script::RIGHTS));
+    let mut commands = server.uncached(&script::PERMISSIONS, call(&script::PERMISSIONS));
     commands.push(call(&script::INSPECT));
     commands
 }
 
-impl Rights {
+impl Permissions {
     /// Reads the last two replies to the [`questions`]. Fails if the user lacks a right that every lock
     /// needs.
     pub(crate) fn read(in_full: &Value, by_hash: &Value, address: &str) -> StoreResult<Self> {
-        let rights = Self::found(in_full).unwrap_or_default();
-        let missing = rights.denied.iter().filter(|name| !OPTIONAL.contains(&name.as_str()));
+        let permissions = Self::found(in_full).unwrap_or_default();
+        let missing = permissions.denied.iter().filter(|name| !OPTIONAL.contains(&name.as_str()));
         let missing: String = missing.map(|name| format!(" +{name}")).collect();
         if !missing.is_empty() {
             let text = format!(
@@ -57,17 +57,17 @@ impl Rights {
         if let Some(refusal) = refusals.find(error::is_forbidden).or_else(no_scripts) {
             return Err(error::explain(&refusal, address));
         }
-        Ok(rights)
+        Ok(permissions)
     }
 
     /// Like [`read`](Self::read), for a client that only looks at locks. A user who may only read
     /// is refused the probes themselves, which says nothing about looking.
     pub(crate) fn read_for_looking(in_full: &Value, address: &str) -> StoreResult<Self> {
-        let rights = Self::found(in_full).unwrap_or_default();
-        let missing = TO_LOOK.iter().filter(|name| rights.denies(name));
+        let permissions = Self::found(in_full).unwrap_or_default();
+        let missing = TO_LOOK.iter().filter(|name| permissions.denies(name));
         let missing: String = missing.map(|name| format!(" +{name}")).collect();
         if missing.is_empty() {
-            return Ok(rights);
+            return Ok(permissions);
         }
         let text =
             format!("redis at {address} does not let this user inspect locks: grant{missing}");
@@ -105,14 +105,14 @@ mod tests {
     use crate::backend::StoreErrorKind;
 
     #[test]
-    fn missing_rights_are_named_unless_locks_work_without_them() {
+    fn missing_permissions_are_named_unless_locks_work_without_them() {
         let reply = |denied: &[&str]| {
             let name = |name: &&str| Value::BulkString(name.as_bytes().to_vec());
             Value::Array(vec![Value::Int(0), Value::Array(denied.iter().map(name).collect())])
         };
-        let rights = Rights::read(&reply(&["PUBLISH"]), &Value::Nil, "h:1").unwrap();
-        assert!(rights.denies("publish") && !rights.denies("spublish"));
-        let error = Rights::read(&reply(&["DEL", "PUBLISH", "GET"]), &Value::Nil, "h:1");
+        let permissions = Permissions::read(&reply(&["PUBLISH"]), &Value::Nil, "h:1").unwrap();
+        assert!(permissions.denies("publish") && !permissions.denies("spublish"));
+        let error = Permissions::read(&reply(&["DEL", "PUBLISH", "GET"]), &Value::Nil, "h:1");
         let error = error.unwrap_err();
         assert_eq!(error.kind, StoreErrorKind::Permanent);
         assert!(error.message.ends_with("grant +del +get"), "{error}");
@@ -121,7 +121,10 @@ mod tests {
     #[test]
     fn a_server_that_does_not_say_allows_everything() {
         for reply in [Value::Nil, Value::Okay, Value::Array(Vec::new())] {
-            assert_eq!(Rights::read(&reply, &Value::Nil, "h:1").unwrap(), Rights::default());
+            assert_eq!(
+                Permissions::read(&reply, &Value::Nil, "h:1").unwrap(),
+                Permissions::default()
+            );
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Tests with a user that has only the documented rights.
+//! Tests with a user that has only the documented permissions.
 
 use super::*;
 use crate::backend::contract::{LEASE, hold, kind_of, lock};

@@ -1,4 +1,4 @@
-//! Checks the user's rights on a Redis server. Each command is tried in a way that leaves no data
+//! Checks the user's permissions on a Redis server. Each command is tried in a way that leaves no data
 //! behind.
 
 use distlock::__private::ExaminedServer;
@@ -8,8 +8,8 @@ use redis::{RedisResult, cmd};
 use super::finding::Finding;
 use super::locks::KEYS;
 
-/// Each right that locks need, and a command that shows whether it is there. `K` stands for a key of our own.
-const RIGHTS: &[(&str, &str)] = &[
+/// Each permission that locks need, and a command that shows whether it is there. `K` stands for a key of our own.
+const PERMISSIONS: &[(&str, &str)] = &[
     ("+hello", "HELLO"),
     ("+set", "SET K x XX PX 1"),
     ("+get", "GET K"),
@@ -37,7 +37,7 @@ const RIGHTS: &[(&str, &str)] = &[
     ("+subscribe", "SUBSCRIBE K"),
 ];
 
-/// Rights that locks do without, a command that shows whether each is there, and what needs it.
+/// Permissions that locks do without, a command that shows whether each is there, and what needs it.
 const OPTIONAL: [(&str, &str, &str); 4] = [
     ("+info", "INFO server", "version, eviction and replicas are not checked without +info"),
     ("+scan", "SCAN 0 COUNT 1", "\"ls\" and \"watch\" need +scan as well"),
@@ -52,11 +52,12 @@ pub(super) async fn check(
 ) -> Finding {
     let key = format!("{KEYS}{}", std::process::id());
     let mut missing = Vec::new();
-    for (right, command) in needed(scheme) {
+    for (permission, command) in needed(scheme) {
         // A connection that has subscribed takes no other commands.
-        let mut own = if right.ends_with("subscribe") { server.connect().await.ok() } else { None };
+        let mut own =
+            if permission.ends_with("subscribe") { server.connect().await.ok() } else { None };
         let connection = own.as_mut().unwrap_or(connection);
-        missing.extend(refusal(&attempt(connection, command, &key).await, right));
+        missing.extend(refusal(&attempt(connection, command, &key).await, permission));
     }
     // Where `EVAL` is renamed, scripts can only be loaded.
     let in_full = attempt(connection, "EVAL return(1) 0", &key).await;
@@ -68,8 +69,12 @@ pub(super) async fn check(
     missing.dedup();
     if !missing.is_empty() {
         // Quote the characters that a shell would interpret.
-        let quoted = |right: &&str| {
-            if right.contains(['*', '|']) { format!("'{right}'") } else { (*right).to_owned() }
+        let quoted = |permission: &&str| {
+            if permission.contains(['*', '|']) {
+                format!("'{permission}'")
+            } else {
+                (*permission).to_owned()
+            }
         };
         let words = missing.iter().map(quoted).collect::<Vec<_>>().join(" ");
         let missing = missing.join(" ");
@@ -79,11 +84,11 @@ pub(super) async fn check(
             .remedy(format!("redis-cli ACL SETUSER {user} {words}"));
     }
     let mut notes = Vec::new();
-    for (right, command, note) in OPTIONAL {
-        if right == "+mget" && scheme.ends_with("-cluster") {
+    for (permission, command, note) in OPTIONAL {
+        if permission == "+mget" && scheme.ends_with("-cluster") {
             continue;
         }
-        notes.extend(refusal(&attempt(connection, command, &key).await, right).map(|_| note));
+        notes.extend(refusal(&attempt(connection, command, &key).await, permission).map(|_| note));
     }
     if !notes.is_empty() {
         return Finding::note("rights", format!("all that locks need; {}", notes.join("; ")));
@@ -101,46 +106,51 @@ async fn attempt(
     cmd(name).arg(words.collect::<Vec<_>>()).exec_async(connection).await
 }
 
-/// The rights that a store with this scheme needs.
+/// The permissions that a store with this scheme needs.
 fn needed(scheme: &str) -> Vec<(&'static str, &'static str)> {
     let (is_cluster, is_redisson) = (scheme.ends_with("-cluster"), scheme.starts_with("redisson+"));
-    let mut rights = RIGHTS.to_vec();
+    let mut permissions = PERMISSIONS.to_vec();
     if is_cluster {
-        rights.retain(|(right, _)| !["+multi", "+exec"].contains(right));
-        rights.extend([
+        permissions.retain(|(permission, _)| !["+multi", "+exec"].contains(permission));
+        permissions.extend([
             ("+asking", "ASKING"),
             ("+spublish", "SPUBLISH K x"),
             ("+ssubscribe", "SSUBSCRIBE K"),
         ]);
     }
     if is_redisson {
-        rights.extend([("+hlen", "HLEN K"), ("+hexists", "HEXISTS K x"), ("+hscan", "HSCAN K 0")]);
-        rights.extend([("+incr", "INCR K"), ("+del", "DEL K")]);
-        rights.push(("~redisson_lock_token:*", "EXISTS redisson_lock_token:{distlock:doctor}"));
-        rights.push((
+        permissions.extend([
+            ("+hlen", "HLEN K"),
+            ("+hexists", "HEXISTS K x"),
+            ("+hscan", "HSCAN K 0"),
+        ]);
+        permissions.extend([("+incr", "INCR K"), ("+del", "DEL K")]);
+        permissions
+            .push(("~redisson_lock_token:*", "EXISTS redisson_lock_token:{distlock:doctor}"));
+        permissions.push((
             "&redisson_lock__channel:*",
             "PUBLISH redisson_lock__channel:{distlock:doctor} x",
         ));
     }
     if is_redisson && !is_cluster {
-        rights.push(("+psubscribe", "PSUBSCRIBE distlock:*"));
+        permissions.push(("+psubscribe", "PSUBSCRIBE distlock:*"));
     }
-    rights
+    permissions
 }
 
-/// Returns the right to grant if the reply is `NOPERM`. Any other reply means the command is
+/// Returns the permission to grant if the reply is `NOPERM`. Any other reply means the command is
 /// allowed.
-fn refusal<'r>(reply: &RedisResult<()>, right: &'r str) -> Option<&'r str> {
+fn refusal<'r>(reply: &RedisResult<()>, permission: &'r str) -> Option<&'r str> {
     let error = reply.as_ref().err().filter(|error| error.code() == Some("NOPERM"))?;
     let text = error.detail().unwrap_or_default();
-    Some(if !right.starts_with('+') {
-        right
+    Some(if !permission.starts_with('+') {
+        permission
     } else if text.contains("channel") {
         "&distlock:*"
     } else if text.contains("key") {
         "~distlock:*"
     } else {
-        right
+        permission
     })
 }
 
@@ -149,13 +159,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rights_are_those_of_the_manual() {
+    fn permissions_are_those_of_the_manual() {
         // The published package does not include the manual.
         let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/redis.md");
         let Ok(page) = std::fs::read_to_string(page) else { return };
         let line = page.lines().find(|line| line.starts_with("ACL SETUSER app ")).unwrap();
         let mut documented: Vec<_> = line.split(' ').filter(|word| word.starts_with('+')).collect();
-        let mut tried: Vec<_> = RIGHTS.iter().map(|(right, _)| *right).collect();
+        let mut tried: Vec<_> = PERMISSIONS.iter().map(|(permission, _)| *permission).collect();
         tried.extend(["+info", "+mget", "+script|load"]);
         documented.sort_unstable();
         tried.sort_unstable();
