@@ -14,7 +14,7 @@ use super::command::slot::slot;
 use super::command::{admin_reply, messages, reply};
 use super::connection::Connection;
 use super::connection::open::{Opened, open};
-use super::connection::state::Owner;
+use super::connection::state::EventHandler;
 use super::list;
 #[cfg(feature = "sentinel")]
 use super::re_release;
@@ -46,17 +46,17 @@ enum Subscription {
 }
 
 impl RedisChannel {
-    /// Opens a new connection for `owner`, and subscribes to the pub/sub channel `name`, if any.
+    /// Opens a new connection that reports to `handler`, and subscribes to the channel `name`, if any.
     pub(crate) async fn open(
         server: Arc<Server>,
-        owner: Arc<dyn Owner>,
+        handler: Arc<dyn EventHandler>,
         name: Option<Arc<str>>,
     ) -> StoreResult<Arc<Self>> {
         let channels: &[&str] = match &name {
             Some(name) => &[name, messages::ALL_CLIENTS],
             None => &[],
         };
-        let Opened { connection, is_subscribed } = open(&server, owner, channels).await?;
+        let Opened { connection, is_subscribed } = open(&server, handler, channels).await?;
         let channel = Self {
             connection,
             subscription: match &name {

@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use redis::Value;
 
 use super::command::messages;
-use super::connection::state::{ConnectionState, Owner};
+use super::connection::state::{ConnectionState, EventHandler};
 use super::redisson::contenders::Contenders;
 use crate::backend::Events;
 use crate::backend::toolkit::reporter::Reporter;
@@ -22,7 +22,7 @@ impl Listener {
     }
 }
 
-impl Owner for Listener {
+impl EventHandler for Listener {
     fn closed(&self, _connection: &ConnectionState) {
         if let Some(events) = self.events.upgrade() {
             events.interrupted();
@@ -40,7 +40,7 @@ impl Owner for Listener {
 }
 
 /// A caller's connection subscribes to nothing.
-impl Owner for Reporter {
+impl EventHandler for Reporter {
     fn closed(&self, _connection: &ConnectionState) {
         Self::closed(self);
     }

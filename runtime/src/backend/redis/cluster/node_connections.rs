@@ -18,7 +18,7 @@ use crate::backend::redis::command::messages;
 use crate::backend::redis::connection::Connection;
 use crate::backend::redis::connection::open::open;
 use crate::backend::redis::connection::rehearsal::Verdict;
-use crate::backend::redis::connection::state::{ConnectionState, Owner};
+use crate::backend::redis::connection::state::{ConnectionState, EventHandler};
 use crate::backend::redis::format::LockFormat;
 use crate::backend::redis::server::Trust;
 use crate::backend::toolkit::per_runtime::{current_runtime, given_up};
@@ -85,7 +85,8 @@ impl NodeConnections {
         current_runtime()?;
         let node = Node { address: address.clone(), purpose };
         let server = self.cluster.server(address);
-        let owner = Arc::new(NodeOwner { connections: Arc::downgrade(self), node: node.clone() });
+        let handler =
+            Arc::new(NodeEventHandler { connections: Arc::downgrade(self), node: node.clone() });
         let listens = purpose == Purpose::Requests && self.events.is_some();
         let cluster = Arc::clone(&self.cluster);
         let hears = Arc::clone(&self.hears_all_clients);
@@ -94,7 +95,7 @@ impl NodeConnections {
                 // Nodes forward ordinary messages, so each of these connections receives them all.
                 let channels: &[&str] =
                     if listens { &[cluster.name(), messages::ALL_CLIENTS] } else { &[] };
-                let opened = open(&server, owner, channels).await?;
+                let opened = open(&server, handler, channels).await?;
                 if purpose == Purpose::Requests {
                     hears.store(opened.is_subscribed, Ordering::Relaxed);
                 }
@@ -151,7 +152,7 @@ impl NodeConnections {
         let set = Arc::new(ConnectionSet::new(self.cluster.topology()?));
         let before = current.replace(Arc::clone(&set));
         drop(current);
-        // Drop outside the mutex: a closing connection calls `NodeOwner::closed`, which locks it.
+        // Drop outside the mutex: a closing connection calls `NodeEventHandler::closed`, which locks it.
         drop(before);
         Some(set)
     }
@@ -200,12 +201,12 @@ impl fmt::Debug for NodeConnections {
 }
 
 /// Removes a connection from the pool when it ends.
-struct NodeOwner {
+struct NodeEventHandler {
     connections: Weak<NodeConnections>,
     node: Node,
 }
 
-impl Owner for NodeOwner {
+impl EventHandler for NodeEventHandler {
     fn closed(&self, connection: &ConnectionState) {
         let Some(connections) = self.connections.upgrade() else { return };
         let is_it = |it: &Arc<Connection>| std::ptr::eq(&**it.state(), connection);

@@ -136,7 +136,7 @@ impl Work {
             && let Some(mut future) = self.try_lock()
         {
             let ended = future.take();
-            // Not under the mutex: the end of a connection is reported to its owner.
+            // Not under the mutex: the end of a connection is reported to its handler.
             drop(future);
             drop(ended);
         }

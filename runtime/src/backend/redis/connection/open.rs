@@ -13,7 +13,7 @@ use super::dial::{Dialect, Dialed};
 use super::failure::explain;
 use super::in_flight::InFlight;
 use super::introduction::{ServerRole, introduce};
-use super::state::{ConnectionState, Owner, PushReceiver};
+use super::state::{ConnectionState, EventHandler, PushReceiver};
 use super::subscription::{Subscription, subscribe};
 use crate::backend::redis::command::error;
 use crate::backend::redis::command::role::Role;
@@ -39,7 +39,7 @@ pub(crate) struct Opened {
 /// has led to a replica and to no primary, this retries for up to the connect timeout.
 pub(crate) async fn open(
     server: &Arc<Server>,
-    owner: Arc<dyn Owner>,
+    handler: Arc<dyn EventHandler>,
     channels: &[&str],
 ) -> StoreResult<Opened> {
     let limit = server.config.settings.connect_timeout;
@@ -50,11 +50,12 @@ pub(crate) async fn open(
         loop {
             let found = server.find().await?;
             let turn = server.config.authenticator.begin(&found.address, limit).await?;
-            let (found, owner) = (&*known.insert(found.with(turn.credentials.as_ref())), &owner);
+            let (found, handler) =
+                (&*known.insert(found.with(turn.credentials.as_ref())), &handler);
             let addresses = server.dialer.sockets.addresses(&found.info).await;
             let addresses = addresses.map_err(|error| explain(&error, server, found))?;
             let at = |address| async move {
-                let opened = attempt(server, found, owner, channels, address).await?;
+                let opened = attempt(server, found, handler, channels, address).await?;
                 opened.ok_or_else(|| {
                     replica.get_or_init(|| (Instant::now(), no_primary(found))).1.clone()
                 })
@@ -83,12 +84,12 @@ pub(crate) async fn open(
 async fn attempt(
     server: &Arc<Server>,
     found: &FoundServer,
-    owner: &Arc<dyn Owner>,
+    handler: &Arc<dyn EventHandler>,
     channels: &[&str],
     address: Option<SocketAddr>,
 ) -> StoreResult<Option<Opened>> {
     let in_flight = InFlight::new(server.config.settings.response_timeout);
-    let state = Arc::new(ConnectionState::new(found, Arc::clone(owner), in_flight));
+    let state = Arc::new(ConnectionState::new(found, Arc::clone(handler), in_flight));
     let mut dialer = server.dialer.clone();
     dialer.sockets.address = address;
     dialer.sockets.last_reply = Some(Arc::clone(&state.in_flight.last_reply));
@@ -109,7 +110,7 @@ async fn attempt(
         Subscription::None => false,
         Subscription::Unheard => {
             drop((redis, io_task));
-            return Box::pin(attempt(server, found, owner, &[], address)).await;
+            return Box::pin(attempt(server, found, handler, &[], address)).await;
         }
     };
     let connection = Arc::new_cyclic(|this| Connection {

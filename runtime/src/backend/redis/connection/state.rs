@@ -1,4 +1,4 @@
-//! Tracks whether a connection is usable, and notifies its owner when it closes.
+//! Tracks whether a connection is usable, and notifies its handler when it closes.
 
 use std::fmt;
 use std::pin::Pin;
@@ -20,8 +20,8 @@ pub(crate) struct ConnectionState {
     /// The sentinels' failover epoch at the time when `address` was resolved.
     #[cfg_attr(not(feature = "sentinel"), expect(dead_code))]
     epoch: u64,
-    owner: Arc<dyn Owner>,
-    /// Set once it serves requests. Attempts at other addresses have the same owner, and end unreported.
+    handler: Arc<dyn EventHandler>,
+    /// Set once it serves requests. Attempts at other addresses have the same handler, and end unreported.
     opened: OnceLock<()>,
     /// The reason why the connection was closed.
     closed: OnceLock<String>,
@@ -34,7 +34,7 @@ pub(crate) struct ConnectionState {
 
 /// Receives the events of a connection. The connection's own code calls these methods, so they must
 /// not block.
-pub(crate) trait Owner: Send + Sync {
+pub(crate) trait EventHandler: Send + Sync {
     /// The connection was closed. Called once, and only if it had been opened.
     fn closed(&self, connection: &ConnectionState);
 
@@ -45,7 +45,7 @@ pub(crate) trait Owner: Send + Sync {
 impl ConnectionState {
     pub(crate) fn new(
         found: &FoundServer,
-        owner: Arc<dyn Owner>,
+        handler: Arc<dyn EventHandler>,
         in_flight: Arc<InFlight>,
     ) -> Self {
         let (address, epoch) = (Arc::clone(&found.address), found.epoch);
@@ -53,7 +53,7 @@ impl ConnectionState {
         Self {
             address,
             epoch,
-            owner,
+            handler,
             opened,
             closed,
             out_of_step,
@@ -104,13 +104,13 @@ impl ConnectionState {
     /// Marks the connection as open. Fails if it has already closed.
     pub(crate) fn open(&self) -> StoreResult<()> {
         self.opened.get_or_init(|| ());
-        // The owner was not told of an earlier close, so report it here.
+        // The handler was not told of an earlier close, so report it here.
         self.check()
     }
 
     pub(crate) fn close(&self, reason: &str) {
         if self.closed.set(reason.to_owned()).is_ok() && self.opened.get().is_some() {
-            self.owner.closed(self);
+            self.handler.closed(self);
         }
     }
 
@@ -143,7 +143,7 @@ impl ConnectionState {
     /// For tests that only parse replies.
     pub(crate) fn unconnected() -> Self {
         struct Nobody;
-        impl Owner for Nobody {
+        impl EventHandler for Nobody {
             fn closed(&self, _connection: &ConnectionState) {}
         }
         let info = "redis://h:1".parse().unwrap();
@@ -218,7 +218,7 @@ impl AsyncPushSender for PushReceiver {
                 // Messages may go on arriving on a connection that loses all requests.
                 self.0.in_flight.last_reply.retract();
                 self.0.pushed.notify_one();
-                self.0.owner.message(&push.data);
+                self.0.handler.message(&push.data);
             }
             // The library never unsubscribes.
             PushKind::SUnsubscribe => self.0.close("a subscribed slot moved to another node"),
