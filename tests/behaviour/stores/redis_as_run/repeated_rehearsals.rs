@@ -76,7 +76,14 @@ async fn refused_server_is_not_admitted_by_one_lucky_rehearsal() {
 #[tokio::test]
 async fn routing_errors_in_several_rehearsals_are_outwaited() {
     let server = RedisServer::start();
-    for reply in [NO_ROUTE, "-ERR Connection timed out", "-CLUSTERDOWN The cluster is down"] {
+    for reply in [
+        NO_ROUTE,
+        "-ERR Connection timed out",
+        "-ERR Operation timed out",
+        "-ERR request timeout",
+        "-ERR no backend is available",
+        "-CLUSTERDOWN The cluster is down",
+    ] {
         let (url, rehearsals) = answering(&server, [vec![GONE], vec![reply; 6]].concat());
 
         let locks = patient(url).wait(LONG).connect().await.unwrap();

@@ -182,9 +182,9 @@ pub(crate) fn is_unknown_command(error: &RedisError) -> bool {
 /// and twemproxy gives the system's words for the error of its socket.
 pub(crate) fn has_no_route(error: &RedisError) -> bool {
     let text = words(error).to_lowercase();
-    ["broken pipe", "clusterdown", "connection", "is down", "no route", "unreachable", "upstream"]
-        .iter()
-        .any(|words| text.contains(words))
+    let of_routes = ["backend", "clusterdown", "is down", "no route", "upstream"];
+    let of_sockets = ["broken pipe", "connection", "timed out", "timeout", "unreachable"];
+    of_routes.iter().chain(&of_sockets).any(|words| text.contains(words))
 }
 
 /// A cluster node's reply that another node must execute the request.
