@@ -7,7 +7,8 @@
 //!
 //! # Writing a store
 //!
-//! A store is a folder beside this one that implements [`Backend`] and [`Channel`]. Callers rely on
+//! A store is a folder beside this one that implements [`Channel`], and either [`Backend`] or the
+//! simpler `Connect` of the [toolkit](super::toolkit). Callers rely on
 //! the docs of their methods, and on these rules:
 //!
 //! * **Requests are lazy.** A request does nothing before the first poll of its future.

@@ -1,6 +1,6 @@
-//! Reads the parameters of a URL that concern TLS, and the certificate files that they name.
+//! Reads the TLS parameters that all stores have, and the certificate files that a URL names.
 //!
-//! Each store supplies the names and the values that its other clients have, since these contradict
+//! Each store reads the names and the values that its other clients have, since these contradict
 //! each other: a lone `sslcert` is the authority on MySQL, and a mistake on PostgreSQL.
 
 #![allow(dead_code, reason = "each store needs other parts, and all stores are optional")]
