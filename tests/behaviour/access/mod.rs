@@ -1,6 +1,7 @@
 //! Reaching a store: names, connections, TLS, accounts, and what stays secret.
 
 pub(crate) mod accounts;
+mod authentication;
 mod connecting;
 mod migrating;
 mod names;
@@ -10,5 +11,4 @@ mod renewal_connection;
 mod restricted;
 mod secrets;
 mod shown;
-mod signing_in;
 pub(crate) mod tls;

@@ -240,6 +240,6 @@ impl Requests {
     }
 }
 
-/// How many requests a connection has under way, and a batch of renewals besides. This is enough
+/// How many requests a connection has in flight, and a batch of renewals besides. This is enough
 /// for etcd to write many with one sync of its disk.
 pub(super) const MOST_IN_FLIGHT: usize = 32;

@@ -28,7 +28,7 @@ struct Blocked {
     next_wait: Timestamp,
 }
 
-/// The latest call for each lock, among those that are under way on a connection.
+/// The latest call for each lock, among those that are in flight on a connection.
 #[derive(Debug, Default)]
 pub(super) struct LatestCalls {
     latest: Mutex<HashMap<Lock, u64>>,
@@ -36,7 +36,7 @@ pub(super) struct LatestCalls {
     next_number: AtomicU64,
 }
 
-/// A call that is under way.
+/// A call that is in flight.
 pub(super) struct Ticket<'a> {
     calls: &'a LatestCalls,
     lock: &'a Lock,

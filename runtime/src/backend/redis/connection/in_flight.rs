@@ -34,7 +34,7 @@ pub(crate) struct InFlight {
     state: Mutex<State>,
 }
 
-/// Invariant: while a request is under way, a [`Timer`] runs. If it ended with its runtime, it woke the
+/// Invariant: while a request is in flight, a [`Timer`] runs. If it ended with its runtime, it woke the
 /// requests that wait, one of which starts the next timer.
 #[derive(Debug)]
 struct State {

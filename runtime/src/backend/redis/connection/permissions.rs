@@ -51,7 +51,7 @@ impl Permissions {
             );
             return Err(StoreError::permanent(text));
         }
-        // Check the right to run scripts at all.
+        // Check the permission to run scripts at all.
         let mut refusals = [in_full, by_hash].into_iter().filter_map(error::in_reply);
         let no_scripts = || error::in_reply(by_hash).filter(error::is_unknown_command);
         if let Some(refusal) = refusals.find(error::is_forbidden).or_else(no_scripts) {

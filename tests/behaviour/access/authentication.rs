@@ -95,10 +95,10 @@ impl Account {
         }
     }
 
-    /// Changes the password, and ends the connections that have signed in with the former one.
+    /// Changes the password, and ends the connections that have authenticated with the former one.
     async fn rotate(&self, locks: &LockClient) {
         self.set_password("second").await;
-        eventually("the client must sign in again", LONG, async || {
+        eventually("the client must authenticate again", LONG, async || {
             self.proxy.cut();
             let tried = locks.on("probe").try_acquire().await;
             tried.is_err_and(|error| error.to_string().contains("password"))
@@ -149,7 +149,7 @@ impl Account {
         }
     }
 
-    async fn sign_ins(&self) -> u64 {
+    async fn attempts(&self) -> u64 {
         let Server::Etcd(etcd) = &self.server else { return self.proxy.connections() as u64 };
         let labels =
             r#"grpc_method="Authenticate",grpc_service="etcdserverpb.Auth",grpc_type="unary""#;
@@ -191,15 +191,15 @@ async fn refused_password_is_tried_once_a_second_until_it_is_right(account: &Acc
     let guard = locks.on("password").lease(LONG).acquire().await.unwrap();
     account.rotate(&locks).await;
 
-    let (start, before) = (Instant::now(), account.sign_ins().await);
+    let (start, before) = (Instant::now(), account.attempts().await);
     for _ in 0..50 {
         let error = locks.on("other").acquire().await.unwrap_err();
         assert!(!error.is_retryable() && error.to_string().contains("password"), "{error}");
         sleep(ms(30)).await;
     }
-    let sign_ins = account.sign_ins().await - before;
+    let attempts = account.attempts().await - before;
     // The driver and the caller may each have been under way at the first refusal.
-    assert!(sign_ins <= start.elapsed().as_secs() + 3, "{sign_ins} in {:?}", start.elapsed());
+    assert!(attempts <= start.elapsed().as_secs() + 3, "{attempts} in {:?}", start.elapsed());
     let error = locks.check().await.unwrap_err();
     assert!(error.to_string().contains("password"), "{error}");
 
@@ -247,7 +247,7 @@ async fn closures_user_without_the_privilege_in_postgres_is_refused_and_seldom_r
     let account = Account::in_postgres().await;
     let Server::Postgres(_, url) = &account.server else { unreachable!() };
     postgres_query(url, "CREATE ROLE guest LOGIN PASSWORD 'first'");
-    let (start, before) = (Instant::now(), account.sign_ins().await);
+    let (start, before) = (Instant::now(), account.attempts().await);
     let guest = || async { Ok(Credentials::new("guest", "first")) };
     let locks = account.client("").credentials(guest).connect().await.unwrap();
 
@@ -257,8 +257,8 @@ async fn closures_user_without_the_privilege_in_postgres_is_refused_and_seldom_r
     }
 
     // The caller and the driver connect, replace that connection, and then do so once a second.
-    let sign_ins = account.sign_ins().await - before;
-    assert!(sign_ins <= 2 * (2 + start.elapsed().as_secs()), "{sign_ins} in {:?}", start.elapsed());
+    let attempts = account.attempts().await - before;
+    assert!(attempts <= 2 * (2 + start.elapsed().as_secs()), "{attempts} in {:?}", start.elapsed());
 }
 
 async fn password_changes(account: Account) {
@@ -324,7 +324,7 @@ async fn closure_that_is_slower_than_the_connect_timeout_is_used_or_named() {
     assert!(error.to_string().contains("`credentials` closure"), "{error}");
 }
 
-/// The second connection is opened long after the first has signed in.
+/// The second connection is opened long after the first has authenticated.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn silent_connection_is_replaced_with_the_token_of_the_moment() {
     let account = Account::in_redis().await;
