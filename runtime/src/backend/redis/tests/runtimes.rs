@@ -125,14 +125,20 @@ async fn the_first_caller_may_leave_and_the_others_still_get_the_channel() {
 #[tokio::test]
 async fn a_client_that_is_gone_leaves_no_connection() {
     let server = RedisServer::start();
-    let count = || server.run::<String>(&["CLIENT", "LIST"]).lines().count();
-    let before = count();
+    // The server lists a closed connection until it notices the close. So one connection asks each
+    // time, and the count begins when the one that checked the server's start is gone.
+    let mut asking = redis::Client::open(server.url()).unwrap().get_connection().unwrap();
+    let mut others = || {
+        let list: String = redis::cmd("CLIENT").arg("LIST").query(&mut asking).unwrap();
+        list.lines().count() - 1
+    };
+    eventually("no other connection is listed", || others() == 0).await;
     let backend = Arc::new(server.backend());
     backend.open().await.unwrap();
     let contender = Contender::on(Arc::clone(&backend) as Arc<dyn Backend>).await;
-    assert_eq!(count(), before + 2);
+    assert_eq!(others(), 2);
     drop((backend, contender));
-    eventually("the connections go", || count() == before).await;
+    eventually("the connections go", || others() == 0).await;
 }
 
 /// A request on a runtime that is not polled any more gets no answer, and does not end by itself.
