@@ -4,6 +4,8 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::time::Instant;
+
 use super::refusal::{Refusal, within};
 use crate::backend::slots::{Slot, Slots, Turn};
 use crate::backend::{Channel, StoreError};
@@ -26,6 +28,7 @@ pub(super) async fn wait(
         // A call that may wait makes single tries only for its further keys.
         None => Turn::First,
     };
+    let since = Instant::now();
     let (probed, key) = (Arc::clone(channel), Arc::clone(key));
     let taking = pin!(client.unless_shut_down(slots.take(turn, move || probed.inspect(&key))));
     if let Some(slot) = within(left, taking).await?.ok_or(Refusal::ShutDown)? {
@@ -33,6 +36,10 @@ pub(super) async fn wait(
             return Ok(slot);
         }
         slots.free(slot);
+    } else if left.is_some_and(|left| since.elapsed() >= left) {
+        // The queue drops a caller whose time is over by tokio's clock. That can be before its timer
+        // fires, and before the client's clock agrees.
+        return Err(Refusal::TimedOut);
     }
     let text = "the connection to the store was lost while the request waited for its turn";
     Err(StoreError::unavailable(text).unsent().inconclusive().into())
