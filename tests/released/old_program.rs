@@ -101,5 +101,6 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-const RELEASES: [&str; 6] = ["042f75a", "f21f01e", "a3dbe91", "a067422", "a0ffda52", LAST];
-pub(crate) const LAST: &str = "6f2704a8";
+const RELEASES: [&str; 7] =
+    ["042f75a", "f21f01e", "a3dbe91", "a067422", "a0ffda52", "6f2704a8", LAST];
+pub(crate) const LAST: &str = "a040be85";
