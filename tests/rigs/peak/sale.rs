@@ -7,14 +7,14 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
-use crate::shop::{Shop, WAIT};
+use crate::shop::{PATIENT, Shop};
 
 pub(crate) struct Outcome {
     /// Sales a second, to a few buyers who follow each other.
     pub(crate) capacity: f64,
-    /// The part of that which arrives in time at the peak.
-    pub(crate) share: f64,
-    /// The bodies that ran for a buyer who got no success.
+    /// Sales a second that are completed in time at the peak.
+    pub(crate) at_peak: f64,
+    /// How often the locked function ran for a buyer who got no success.
     pub(crate) wasted: usize,
     /// From the end of the peak until every new buyer is served. `None` if that never came.
     pub(crate) recovery: Option<Duration>,
@@ -25,14 +25,16 @@ struct Buyer {
     served_at: Option<Instant>,
 }
 
-pub(crate) async fn run(shop: &Arc<Shop>) -> Outcome {
+/// Without a `peak_rate`, buyers arrive at 20 times the capacity.
+pub(crate) async fn run(shop: &Arc<Shop>, wait: Duration, peak_rate: Option<f64>) -> Outcome {
     let capacity = capacity(shop).await;
     shop.take_bodies();
 
     let mut buyers = JoinSet::new();
-    arrive(shop, capacity / 2.0, WAIT, &mut buyers).await;
-    let peak = arrive(shop, capacity * 20.0, 5 * WAIT, &mut buyers).await;
-    let calm = arrive(shop, capacity / 2.0, 3 * WAIT, &mut buyers).await;
+    let peak_rate = peak_rate.unwrap_or(capacity * 20.0);
+    arrive(shop, capacity / 2.0, wait, wait, &mut buyers).await;
+    let peak = arrive(shop, peak_rate, 5 * wait, wait, &mut buyers).await;
+    let calm = arrive(shop, capacity / 2.0, 3 * wait, wait, &mut buyers).await;
     let buyers = buyers.join_all().await;
 
     let served = || buyers.iter().filter_map(|buyer| buyer.served_at);
@@ -41,19 +43,19 @@ pub(crate) async fn run(shop: &Arc<Shop>) -> Outcome {
     Outcome {
         capacity,
         // The queue takes one `wait` to fill, and until then every buyer at its front has time.
-        share: rate(served(), &(peak.start + WAIT..peak.end)) / capacity,
+        at_peak: rate(served(), &(peak.start + wait..peak.end)),
         wasted: shop.take_bodies() - served().count(),
-        recovery: (last_failure < calm.end - WAIT / 2).then(|| last_failure - peak.end),
+        recovery: (last_failure < calm.end - wait / 2).then(|| last_failure - peak.end),
     }
 }
 
 async fn capacity(shop: &Arc<Shop>) -> f64 {
-    let start = Instant::now() + WAIT / 2;
-    let end = start + 2 * WAIT;
+    let start = Instant::now() + Duration::from_millis(500);
+    let end = start + Duration::from_secs(2);
     let buy_repeatedly = |shop: Arc<Shop>| async move {
         let mut sales = Vec::new();
         while Instant::now() < end {
-            assert!(Arc::clone(&shop).buy(30 * WAIT).await, "a buyer fails without overload");
+            assert!(Arc::clone(&shop).buy(PATIENT).await, "a buyer fails without overload");
             sales.push(Instant::now());
         }
         sales
@@ -67,12 +69,13 @@ async fn arrive(
     shop: &Arc<Shop>,
     rate: f64,
     length: Duration,
+    wait: Duration,
     buyers: &mut JoinSet<Buyer>,
 ) -> Range<Instant> {
     let (start, gap) = (Instant::now(), Duration::from_secs_f64(1.0 / rate));
     for came_at in (0..).map(|buyer| start + gap * buyer).take_while(|at| *at < start + length) {
         sleep_until(came_at).await;
-        let buying = Arc::clone(shop).buy(WAIT);
+        let buying = Arc::clone(shop).buy(wait);
         buyers.spawn(async move { Buyer { came_at, served_at: buying.await.then(Instant::now) } });
     }
     start..start + length

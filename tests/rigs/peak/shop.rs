@@ -1,4 +1,4 @@
-//! Two instances of a shop, and the call with which they sell.
+//! The instances of a shop, and the call with which they sell.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 use tower::{ServiceBuilder, ServiceExt};
 
 pub(crate) struct Shop {
-    instances: [LockClient; 2],
+    instances: Vec<LockClient>,
     shape: Shape,
     // Relaxed: they only count.
     buyers: AtomicUsize,
@@ -39,9 +39,9 @@ pub(crate) enum Shape {
 }
 
 impl Shop {
-    pub(crate) async fn open(url: &str, shape: Shape) -> Arc<Self> {
-        let client = || LockClient::builder().url(url).wait(30 * WAIT).build().expect("a URL");
-        let instances = [client(), client()];
+    pub(crate) async fn open(url: &str, shape: Shape, instances: usize) -> Arc<Self> {
+        let client = |_| LockClient::builder().url(url).wait(PATIENT).build().expect("a URL");
+        let instances: Vec<_> = (0..instances).map(client).collect();
         for locks in &instances {
             locks.migrate().await.expect("the database is ours");
             locks.lock(LockKey::literal("first")).run(async |_| ()).await.expect("the store runs");
@@ -52,7 +52,7 @@ impl Shop {
     /// Whether one more buyer is served before they leave: at their deadline, or after twice `wait`.
     pub(crate) async fn buy(self: Arc<Self>, wait: Duration) -> bool {
         let buyer = self.buyers.fetch_add(1, Relaxed);
-        let locks = &self.instances[buyer % 2].clone();
+        let locks = &self.instances[buyer % self.instances.len()].clone();
         let (hot, own) = (LockKey::literal("hot"), LockKey::literal(format!("sku:{buyer}")));
         let request = match self.shape {
             Shape::Shared if fastrand::u8(..4) > 0 => locks.lock(hot).shared(),
@@ -111,5 +111,6 @@ impl Shape {
     }
 }
 
-pub(crate) const WAIT: Duration = Duration::from_secs(1);
+/// A `wait` that is always enough without overload.
+pub(crate) const PATIENT: Duration = Duration::from_secs(30);
 const BODY: Duration = Duration::from_millis(20);

@@ -11,8 +11,8 @@ pub(crate) struct DistantStore {
 }
 
 impl DistantStore {
-    /// A commit of a SQL store takes 5 ms. As on a disk, concurrent ones can share that time.
-    pub(crate) fn start(name: &str) -> Self {
+    /// A commit of a SQL store takes `commit`. As on a disk, concurrent ones can share that time.
+    pub(crate) fn start(name: &str, commit: Duration) -> Self {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()));
         let server = match name {
             "postgres" => {
@@ -20,7 +20,7 @@ impl DistantStore {
                     "listen_addresses=127.0.0.1",
                     &format!("port={}", address.port()),
                     "fsync=on",
-                    "commit_delay=5000",
+                    &format!("commit_delay={}", commit.as_micros()),
                     "commit_siblings=0",
                 ];
                 StoreServer::Postgres(PostgresServer::start_with(&settings, &[]), address)
@@ -30,7 +30,7 @@ impl DistantStore {
                     "--skip-general-log",
                     "--log-bin=log",
                     "--binlog-commit-wait-count=1000",
-                    "--binlog-commit-wait-usec=5000",
+                    &format!("--binlog-commit-wait-usec={}", commit.as_micros()),
                 ];
                 let server = MariadbServer::start_with(Some(address.port()), &options);
                 StoreServer::Mysql(server, address)
@@ -52,7 +52,7 @@ impl DistantStore {
 
 /// The mean time of a `PING`.
 pub(crate) fn round_trip() -> Duration {
-    let store = DistantStore::start("redis");
+    let store = DistantStore::start("redis", Duration::ZERO);
     let connection = redis::Client::open(store.url()).and_then(|it| it.get_connection());
     let (mut connection, start) = (connection.expect("the server runs"), Instant::now());
     (0..100).for_each(|_| redis::cmd("PING").exec(&mut connection).expect("the server runs"));
