@@ -153,8 +153,12 @@ impl LockClientBuilder {
         Self { store: Some(Store::Memory(store)), ..self }
     }
 
-    /// Uses the Redis server of an existing client, with its address, user, password, database and
-    /// TLS settings. distlock chooses the protocol and socket settings (RESP3, `TCP_NODELAY`).
+    /// Uses the Redis server of an existing client, with its address, user, password and database.
+    /// distlock chooses the protocol and socket settings (RESP3, `TCP_NODELAY`).
+    ///
+    /// A client for a `rediss://` URL needs one of distlock's TLS features. distlock cannot read the
+    /// client's own TLS settings, so every call fails if the client comes from
+    /// `Client::build_with_tls` or is insecure. Use [`url`](Self::url) with `tls_root_cert` instead.
     ///
     /// This ties the program to the version of the crate `redis` that distlock uses.
     /// [`url`](Self::url) avoids that and can express the same settings: percent-encode special

@@ -7,6 +7,7 @@ mod migrating;
 mod names;
 #[cfg(all(feature = "mysql", feature = "postgres"))]
 mod providers;
+mod redis_client;
 mod renewal_connection;
 mod restricted;
 mod secrets;

@@ -13,6 +13,7 @@ use crate::backend::toolkit::authentication::Authenticator;
 use crate::backend::toolkit::settings::ConnectionSettings;
 #[cfg(feature = "rustls")]
 use crate::backend::toolkit::tls::Tls;
+use crate::backend::toolkit::tls_parameters::TLS_FEATURES;
 use crate::backend::toolkit::url::StoreUrl;
 #[cfg(any(feature = "rustls", test))]
 use crate::backend::{StoreError, StoreResult};
@@ -116,10 +117,24 @@ impl RedisConfig {
         if pem.is_empty() {
             return Ok(self);
         }
+        if matches!(self.endpoint.info().addr(), ConnectionAddr::TcpTls { .. }) {
+            return Err(StoreError::permanent(unusable_tls()));
+        }
         let text = "certificates are set, but the URL does not enable TLS: write rediss://, \
                     rediss-sentinel:// or rediss-cluster://";
         Err(StoreError::permanent(text))
     }
+}
+
+/// Explains a TLS address for which there is no encryption. Only a `redis::Client` can have one.
+pub(super) fn unusable_tls() -> String {
+    if !cfg!(feature = "rustls") {
+        return format!("a redis::Client with TLS needs {TLS_FEATURES}");
+    }
+    "distlock cannot use the TLS settings of a redis::Client, and always verifies the server's \
+     certificate: pass the rediss:// URL to url(..) instead, with tls_root_cert(..) for a private \
+     CA and tls_client_cert(..) for a client certificate"
+        .to_owned()
 }
 
 fn on_host(reader: &mut Reader<'_>) -> Result<ConnectionInfo, String> {

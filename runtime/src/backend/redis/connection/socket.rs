@@ -19,6 +19,7 @@ use tokio::net::UnixStream;
 
 #[cfg(feature = "rustls")]
 use super::tls::Encryption;
+use crate::backend::redis::config::unusable_tls;
 use crate::backend::toolkit::lookup::lookup;
 use crate::util::timeout::LastReply;
 
@@ -70,8 +71,11 @@ impl Sockets {
             return Ok(Box::into_pin(opening.await?));
         }
         let unsupported = || {
-            let text = "this kind of address is not supported";
-            RedisError::from((ErrorKind::InvalidClientConfig, text, info.addr().to_string()))
+            let (text, detail) = match info.addr() {
+                ConnectionAddr::TcpTls { .. } => ("no TLS connection is possible", unusable_tls()),
+                other => ("this kind of address is not supported", other.to_string()),
+            };
+            RedisError::from((ErrorKind::InvalidClientConfig, text, detail))
         };
         match info.addr() {
             ConnectionAddr::Tcp(host, port) => {
