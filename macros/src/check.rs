@@ -208,7 +208,8 @@ fn one_key(
                 errors.at(
                     value,
                     "a key made by `format!` is not escaped, so different arguments could share \
-                     one lock; write `key = \"stock:lock:<sku_id>\"`",
+                     one lock; write `key = \"stock:lock:<sku_id>\"`, or `key = \
+                     LockKey::verbatim(format!(..))` to keep the keys of an existing lock unchanged",
                 );
                 return None;
             }

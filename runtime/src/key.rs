@@ -72,14 +72,25 @@ impl LockKey {
         Self { text, template, extras }
     }
 
-    /// Creates a key in which `<` and `>` are ordinary characters, for tools that take stored keys.
+    /// Creates a key with exactly this text: nothing is encoded, and `<` and `>` are ordinary
+    /// characters. A client with a namespace still puts that in front.
+    ///
+    /// Use it to keep the keys of an existing lock when you switch to distlock. A template
+    /// percent-encodes its values, so for a value such as `alias/signer-a`, old and new instances
+    /// would lock different keys and both run.
     ///
     /// ```
-    /// use distlock::LockKey;
+    /// use distlock::{LockKey, lock_key};
     ///
-    /// assert_eq!(LockKey::verbatim("a<b>").as_str(), "a<b>");
-    /// assert!(LockKey::verbatim("a<b>").check().is_ok());
+    /// let (chain, id) = ("mainnet", "alias/signer-a");
+    /// assert_eq!(lock_key!("<chain>:<id>").as_str(), "mainnet:alias%2Fsigner-a");
+    /// assert_eq!(LockKey::verbatim(format!("{chain}:{id}")).as_str(), "mainnet:alias/signer-a");
     /// ```
+    ///
+    /// You give up the protection of a template. Different values can produce the same key, as
+    /// `("a:b", "c")` and `("a", "b:c")` do above, and an empty value is not rejected. Unrelated
+    /// calls then share one lock, so validate values that come from users. The lock also has no name
+    /// in [metrics](crate::guide::metrics), unless the request [sets one](crate::LockRequest::name).
     pub fn verbatim(text: impl Into<Cow<'static, str>>) -> Self {
         let text = text.into();
         let extras = is_blank(&text).then(|| Extras::invalid(Fault::EmptyText));
@@ -168,7 +179,8 @@ impl LockKey {
     message = "`{Self}` is not a lock key",
     label = "expected a `LockKey`",
     note = "a key with values: `lock_key!(\"stock:lock:<sku_id>\")`; a fixed one: `LockKey::literal(\"jobs:nightly\")`",
-    note = "in the attribute write the template itself: `key = \"stock:lock:<sku_id>\"`"
+    note = "in the attribute write the template itself: `key = \"stock:lock:<sku_id>\"`",
+    note = "to keep the keys of an existing lock unchanged: `LockKey::verbatim(format!(..))`"
 )]
 pub trait IntoLockKey {
     /// The key.

@@ -310,7 +310,8 @@ pub fn keys<K: IntoLockKeys>(keys: K) -> Vec<LockKey> {
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a list of lock keys",
     label = "expected `LockKey`s",
-    note = "write the templates: `keys = [\"from:<from>\", \"to:<to>\"]`, or make the keys: `keys = ids.iter().map(|id| lock_key!(\"order:<id>\"))`"
+    note = "write the templates: `keys = [\"from:<from>\", \"to:<to>\"]`, or make the keys: `keys = ids.iter().map(|id| lock_key!(\"order:<id>\"))`",
+    note = "to keep the keys of an existing lock unchanged: `LockKey::verbatim(format!(..))`"
 )]
 pub trait IntoLockKeys {
     fn into_lock_keys(self) -> Vec<LockKey>;

@@ -266,7 +266,8 @@ fn check_separators(template: &str, segments: &[Segment<'_>]) -> Result<(), Temp
                         ),
                         format!(
                             "separate them by a character that no value contains, such as `:`, as \
-                             in `<{}>:<{}>`",
+                             in `<{}>:<{}>`; to keep the keys of an existing lock unchanged, use \
+                             `LockKey::verbatim(format!(..))`",
                             before.text, placeholder.text
                         ),
                     ));

@@ -55,7 +55,8 @@ where
 /// A type that a key function may return.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a lock key",
-    note = "return a `LockKey`, or a `Result<LockKey, LockError>`"
+    note = "return a `LockKey`, or a `Result<LockKey, LockError>`",
+    note = "to keep the keys of an existing lock unchanged: `LockKey::verbatim(format!(..))`"
 )]
 pub trait IntoKey {
     /// Converts this value into a key.

@@ -95,7 +95,8 @@ fn refusals_quote_the_template_with_a_caret_line() {
         refusal("a:<b>x<c>"),
         "the values of `<b>` and `<c>` run into each other, so different arguments could share one \
          lock\n  a:<b>x<c>\n    ^^^^^^^\nseparate them by a character that no value contains, such \
-         as `:`, as in `<b>:<c>`"
+         as `:`, as in `<b>:<c>`; to keep the keys of an existing lock unchanged, use \
+         `LockKey::verbatim(format!(..))`"
     );
 }
 
