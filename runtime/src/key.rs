@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::fmt::{self, Display, Write};
+use std::hash::{Hash, Hasher};
 
 use distlock_template::Escaped;
 
@@ -14,6 +15,9 @@ use crate::util::shown::Quoted;
 /// Made by [`lock_key!`](crate::lock_key), by a [`lock_template!`](crate::lock_template) or,
 /// without placeholders, by [`LockKey::literal`]. An invalid key, such as one with an empty value,
 /// fails with `InvalidKey` when it is used. Call [`check`](Self::check) to find out earlier.
+///
+/// Keys are compared and hashed by their [text](Self::as_str) alone, so you can keep guards in a
+/// `HashMap<LockKey, LockGuard>`. Their templates, options and validity are ignored.
 #[derive(Clone)]
 #[must_use]
 pub struct LockKey {
@@ -196,6 +200,20 @@ impl IntoLockKey for LockKey {
 impl IntoLockKey for &LockKey {
     fn into_lock_key(self) -> LockKey {
         self.clone()
+    }
+}
+
+impl PartialEq for LockKey {
+    fn eq(&self, other: &Self) -> bool {
+        self.text == other.text
+    }
+}
+
+impl Eq for LockKey {}
+
+impl Hash for LockKey {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        self.text.hash(hasher);
     }
 }
 

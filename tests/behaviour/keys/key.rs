@@ -1,6 +1,8 @@
 //! Keys, through the public API.
 
-use distlock::{LockErrorKind, LockKey};
+use std::collections::HashMap;
+
+use distlock::{LockErrorKind, LockKey, lock_key, lock_template};
 
 #[test]
 fn literal_refuses_placeholders() {
@@ -8,4 +10,19 @@ fn literal_refuses_placeholders() {
 
     assert_eq!(error.kind(), LockErrorKind::InvalidKey);
     assert!(error.to_string().contains("lock_key!"), "{error}");
+}
+
+#[test]
+fn keys_are_equal_and_found_in_a_map_by_their_text_alone() {
+    lock_template! { STOCK = "stock:<sku_id>", lease = "1m" }
+    let sku_id = 7;
+    let map = HashMap::from([(lock_key!("stock:<sku_id>"), "seven")]);
+
+    for key in
+        [STOCK.key(&7), LockKey::literal("stock:7"), LockKey::verbatim(format!("stock:{sku_id}"))]
+    {
+        assert_eq!(map.get(&key), Some(&"seven"), "{key:?}");
+    }
+    assert_ne!(STOCK.key(&7), STOCK.key(&8));
+    assert_eq!(LockKey::literal("<invalid>"), LockKey::verbatim("<invalid>"));
 }
