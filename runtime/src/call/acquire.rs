@@ -15,7 +15,7 @@ use crate::error::LockError;
 use crate::observe::name::Name;
 use crate::observe::telemetry;
 use crate::options::Settings;
-use crate::scope::body_start;
+use crate::scope::{body_start, warn_if_cut_short};
 use crate::state::ClientState;
 use crate::util::polling::polled_after_end;
 
@@ -136,6 +136,7 @@ impl Acquire {
         }
         let error = name_held_keys(error).of_lock(attempt.name());
         attempt.refused(&error);
+        warn_if_cut_short(&error);
         // The body runs without the lock, but only to call its fallback.
         self.slots.refuse(error).map(|()| Entries::none())
     }

@@ -30,14 +30,19 @@ impl LockClient {
     /// 3. It calls [`shutdown`](Self::shutdown), which drops the bodies that still run after nine
     ///    tenths of `grace`. The rest is for releases and the last replies.
     ///
+    /// Step 2 does not wait for other tasks, such as the handler of a WebSocket. In step 3 they get no
+    /// new locks, so work that needs a second lock can be left half done, although `serve` returns
+    /// `Ok`. Wrap such work in [`finish`](crate::tasks::finish). A call that is refused inside a
+    /// running locked function logs a warning, except in a leader's work.
+    ///
     /// # Cancel safety
     ///
     /// Dropping the call drops the server and completes `Closing`. The remaining steps are not taken.
     ///
     /// # Errors
     ///
-    /// `ShutDown`, after all steps: the server failed, something was cut short, or locks are left. The
-    /// text says which.
+    /// `ShutDown`, after all steps: the server failed, the work of step 2 or a locked function did
+    /// not end in time, or locks are left. The text says which.
     ///
     /// # Examples
     ///

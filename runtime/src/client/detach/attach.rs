@@ -25,7 +25,7 @@ use crate::observe::telemetry;
 use crate::options::{Capacity, Settings};
 use crate::protocol::hold::Granted;
 use crate::protocol::waiters::ContentionReport;
-use crate::scope::accepted;
+use crate::scope::{accepted, warn_if_cut_short};
 use crate::state::ClientState;
 use crate::util::clock::Timestamp;
 
@@ -101,6 +101,7 @@ impl LockClient {
                 Err(refusal) => {
                     let report = ContentionReport::default();
                     Err(refusal.error(client, key, *kind, begun_at, &report))
+                        .inspect_err(warn_if_cut_short)
                 }
             }
         }

@@ -53,7 +53,9 @@ macro_rules! within_limit {
 }
 
 // After `event!`, which it uses.
+mod calls;
 mod duties;
+pub(crate) use self::calls::*;
 pub(crate) use self::duties::*;
 
 /// A hold has begun.
