@@ -6,7 +6,7 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::sync::Notify;
@@ -33,6 +33,10 @@ pub(crate) struct Lease {
     /// AcqRel on the one transition away from HELD: a reader that sees the end also sees everything
     /// that was done before it.
     state: AtomicU8,
+    /// Whether the work under the lock should end, although the lock stays valid.
+    ///
+    /// Relaxed, since no other memory is read by it. A waiter is notified after the write.
+    is_told_to_stop: AtomicBool,
     /// The fencing token. Zero while the hold has none.
     ///
     /// AcqRel on the one transition away from zero: the first token counts for the whole hold.
@@ -77,6 +81,7 @@ impl Lease {
             begun_at: now,
             deadline: AtomicU64::new(hold.deadline().as_nanos()),
             state: AtomicU8::new(HELD),
+            is_told_to_stop: AtomicBool::new(false),
             token: AtomicU64::new(token.unwrap_or(0)),
             limit: AtomicU64::new(hold.limit().as_nanos()),
             stays_until: AtomicU64::new(hold.min_hold_end().as_nanos()),
@@ -112,6 +117,14 @@ impl Lease {
     /// Ends the hold since its owner releases it. False if it had ended before.
     pub(crate) fn release(&self) -> bool {
         self.finish(RELEASED)
+    }
+
+    pub(crate) fn tell_to_stop(&self) {
+        self.is_told_to_stop.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_told_to_stop(&self) -> bool {
+        self.is_told_to_stop.load(Ordering::Relaxed)
     }
 
     /// How the hold ended, if it has. Looks at the clock, so that this is right even if the process

@@ -16,7 +16,7 @@ use crate::key::{IntoLockKey, LockKey};
 use crate::lease::HoldEnd;
 use crate::options::LockOptions;
 use crate::protocol::hold::Loss;
-use crate::state::ClientState;
+use crate::state::{ClientState, LockTable};
 
 /// A view of a held lock: tells whether it is still valid, and for how long.
 ///
@@ -85,16 +85,20 @@ impl HeldLock {
         .await;
     }
 
-    /// Whether the work under this lock should end: the client is being [shut
-    /// down](crate::LockClient::shutdown), or the lock [is lost](Self::is_lost).
+    /// Whether the work under this lock should end, for one of the reasons that complete
+    /// [`stopping`](Self::stopping).
     #[must_use]
     pub fn is_stopping(&self) -> bool {
-        self.is_lost() || self.first().client().is_none_or(|client| client.table().is_shut_down())
+        self.is_lost()
+            || self.first().client().is_none_or(|client| self.should_stop(&client.table()))
     }
 
     /// Waits until the work under this lock should end: the client is being [shut
     /// down](crate::LockClient::shutdown), or the lock [is lost](Self::lost). In a shut-down the lock
     /// stays valid until the work has ended, or the deadline has passed.
+    ///
+    /// For a [leader's](crate::Leader::run) lock, it also completes when the leader's work has failed or
+    /// panicked, so that the tasks which that work has spawned can end.
     ///
     /// # Cancel safety
     ///
@@ -117,7 +121,7 @@ impl HeldLock {
         let Some(client) = self.first().client() else { return };
         tokio::select! {
             biased;
-            () = client.shutdown_begun() => {}
+            () = client.wait_until(&client.closing, |table| self.should_stop(table)) => {}
             () = self.lost() => {}
         }
     }
@@ -289,6 +293,18 @@ impl HeldLock {
         F: Future<Output = Result<T, LockError>> + Send + 'static,
     {
         crate::driver::block_on(&self.client()?, call(self.clone()))?
+    }
+
+    /// Completes [`stopping`](Self::stopping) for all code under this lock, which stays held.
+    pub(crate) fn tell_to_stop(&self) {
+        self.frames().for_each(|frame| frame.lease().tell_to_stop());
+        if let Some(client) = self.first().client() {
+            client.closing.notify_waiters();
+        }
+    }
+
+    fn should_stop(&self, table: &LockTable) -> bool {
+        table.is_shut_down() || self.frames().any(|frame| frame.lease().is_told_to_stop())
     }
 
     fn client(&self) -> Result<Arc<ClientState>, LockError> {

@@ -50,7 +50,7 @@ pub(crate) struct ClientState {
     /// Notified when the driver has opened its channel, or has failed to.
     pub(crate) connection_tried: Notify,
     /// Notified at each update of a client that is closing, the first one included, and at each
-    /// change of the duties of one that drains.
+    /// change of the duties of one that drains. Also when the work under a lock is told to stop.
     pub(crate) closing: Notify,
     /// Notified when a background release is answered.
     pub(crate) release_answered: Notify,

@@ -4,6 +4,7 @@ use std::future::pending;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use distlock::tasks::LockScope;
 use distlock::{
     FencingToken, LeaderState, LeaderWatch, LockClient, LockError, LockErrorKind, LockKey,
     MemoryStore, OnLost, Term, WorkOutput, lock_template,
@@ -11,7 +12,7 @@ use distlock::{
 use testkit::{
     Proxy, RedisServer, Store, StoreServer, eventually, on_every_store, patient, unique_key,
 };
-use tokio::sync::Notify;
+use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -211,6 +212,65 @@ async fn leader_whose_work_fails_makes_room_for_another() {
     Candidate::steady(&b, "leader").leads(Some(term)).await;
 
     failing.follows("b").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn tasks_of_failed_work_are_told_to_stop_and_then_a_standby_leads() {
+    for panics in [false, true] {
+        let (_, [a, b]) = instances(["a", "b"]);
+        let (tell, mut told) = mpsc::unbounded_channel();
+        let failing = Candidate::start(&a, "leader", move |term| {
+            let tell = tell.clone();
+            async move {
+                tokio::spawn(LockScope::current().instrument(async move {
+                    term.stopping().await;
+                    tell.send(term.is_stopping()).unwrap();
+                    // Longer than the backoff after a term.
+                    sleep(ms(20_000)).await;
+                    tell.send(!term.is_lost()).unwrap();
+                }));
+                sleep(ms(5_000)).await;
+                assert!(!panics, "as the test wants");
+                Err::<(), _>("no database")
+            }
+        });
+        let term = failing.leads(None).await;
+        let standby = Candidate::steady(&b, "leader");
+
+        assert_eq!(timeout(LONG, told.recv()).await, Ok(Some(true)), "the task is told");
+        assert_eq!(told.recv().await, Some(true), "the task keeps the lock");
+        sleep(ms(1_000)).await;
+
+        let state = standby.watch.state();
+        assert!(matches!(state, LeaderState::Leading { term: next } if next > term), "{state}");
+        failing.follows("b").await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn tasks_are_not_told_to_stop_after_a_success_or_under_another_lock() {
+    for outcome in [Ok(()), Err("no database")] {
+        let (_, [locks]) = instances(["a"]);
+        let (tell, mut told) = mpsc::unbounded_channel();
+        let other = locks.on("other");
+        Candidate::start(&locks, "leader", move |term| {
+            let (tell, other) = (tell.clone(), other.clone());
+            async move {
+                tokio::spawn(LockScope::current().instrument(other.run(async move |held| {
+                    tell.send((term, held)).unwrap();
+                    pending::<()>().await;
+                })));
+                sleep(ms(1_000)).await;
+                outcome
+            }
+        });
+        let (term, held) = told.recv().await.unwrap();
+
+        timeout(LONG, held.stopping()).await.unwrap_err();
+
+        assert!(!held.is_stopping() && !term.is_lost());
+        assert_eq!(term.is_stopping(), outcome.is_err());
+    }
 }
 
 /// `extend` finds the loss, so the work returns in the very poll in which the lock ends.

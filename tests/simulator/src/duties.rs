@@ -5,13 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use distlock::LockKey;
+use distlock::{LockKey, LockScope, Term};
+use futures_util::FutureExt;
 use tokio::time::sleep;
 
 use crate::judge::Rule;
 use crate::plan::ms;
 use crate::steps::{expect_no_trouble, take_token, use_lock};
 use crate::store::EPOCH;
+use crate::tasks::Thread;
 use crate::world::{note, sim};
 
 /// What the jobs of all processes have done. Ticks are counted from the start of the run.
@@ -25,10 +27,12 @@ pub(crate) struct Ticks {
     pub(crate) may_be_lost: Cell<bool>,
 }
 
-/// Leads whenever `process` is elected. Some terms fail, and the others last.
+/// Leads whenever `process` is elected. Some terms fail, and the others last. Every second term
+/// leaves a helper task behind.
 pub(crate) async fn lead(process: usize) {
     let sim = sim();
     let leader = sim.client(process).leader(LockKey::literal(LEADER));
+    let terms = Cell::new(0);
     let led = leader.lease(sim.dice.pick(&sim.plan.leases)).run(async |term| {
         note!("leads as {}", term.owner());
         sim.judge.borrow_mut().bodies += 1;
@@ -41,9 +45,25 @@ pub(crate) async fn lead(process: usize) {
                 "a term ends before the shutdown".to_owned()
             });
         }
+        if terms.replace(terms.get() + 1) % 2 == 1 {
+            leave_helper_behind(process, term);
+        }
         Err::<(), _>(std::io::Error::other("the work failed"))
     });
     expect_no_trouble(&led.await);
+}
+
+/// Spawns a task that keeps the lock of `term`, whose work is about to fail.
+fn leave_helper_behind(process: usize, term: Term) {
+    note!("spawns a helper of {}", term.owner());
+    let helper = LockScope::current().instrument(async move {
+        let is_told = term.is_stopping() && term.stopping().now_or_never().is_some();
+        sim().require(is_told, Rule::NothingLeft, || {
+            "a helper is not told that the leader's work has failed".to_owned()
+        });
+        use_lock(&term).await;
+    });
+    sim().tasks.spawn(Some(Thread::callers(process)), helper.map(|it| expect_no_trouble(&it)));
 }
 
 /// Runs the job at those ticks that `process` claims.

@@ -44,12 +44,15 @@ impl Election {
             let began_at = Instant::now();
             let ending = self.lead(&guard, &mut work).await;
             self.enter(LeaderState::Candidate, None);
-            let is_done = self.report(ending);
+            let (is_done, held) = (self.report(ending), HeldLock::clone(&guard));
             // Only `strict` makes this fail, with a loss that is logged and counted as any other.
             let _ = guard.release().await;
             if is_done {
                 return Ok(());
             }
+            // Tasks of the work may still keep the lock. If this instance queued for it meanwhile,
+            // they would hand it over within the process, ahead of every standby.
+            self.locks.until_drain(held.lost()).await?;
             if began_at.elapsed() >= STEADY_AFTER {
                 short_terms = 0;
             }
@@ -136,7 +139,12 @@ impl Election {
         match perform(guard, async { work(Term { held, token }).await.failure() }).await {
             // Work that notices a loss and returns has not finished.
             Ending::Returned => guard.check().map_or_else(Ending::Stopped, |()| Ending::Returned),
-            ending => ending,
+            // Instrumented tasks of the work keep the lock, so no release would tell them to stop.
+            failed @ Ending::Failed(_) => {
+                guard.tell_to_stop();
+                failed
+            }
+            stopped @ Ending::Stopped(_) => stopped,
         }
     }
 

@@ -93,6 +93,10 @@ impl Leader {
     /// `Ok` when a term [ends otherwise](crate::guide::leader#how-a-term-ends), and leaves the
     /// election once the client [drains](LockClient::drain).
     ///
+    /// An error or a panic also completes [`stopping`](crate::HeldLock::stopping) for the tasks that
+    /// the work has spawned. [Instrumented](crate::tasks::LockScope::instrument) tasks keep the lock, so
+    /// the next leader is elected only when they have ended.
+    ///
     /// # Cancel safety
     ///
     /// Dropping the call drops the work without notice; then the lock is released in the background.
