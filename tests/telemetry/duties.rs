@@ -3,10 +3,11 @@
 use std::future::pending;
 use std::time::{Duration, UNIX_EPOCH};
 
+use distlock::jobs::{Job, Tick, TickOutcome};
 use distlock::{LockClient, LockKey, MemoryStore};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use testkit::{Proxy, RedisServer, StoreServer, eventually, patient};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, Sleep, sleep};
 
 use crate::log;
 
@@ -120,9 +121,84 @@ async fn ticks_are_counted_by_their_outcome_and_logged_unless_they_ran() {
     let scrape = exporter.render();
     assert!(scrape.contains(r#"distlock_job_ticks_total{lock="tidy",outcome="late"} 0"#));
     assert!(scrape.contains(r#"distlock_acquires_total{lock="tidy:<tick>",outcome="acquired"} 3"#));
-    let [failed, skipped] = &log::about("job")[..] else { panic!("{:?}", log::warnings()) };
+    let [failed, long, skipped] = &log::about("job")[..] else { panic!("{:?}", log::warnings()) };
+    assert!(long.contains("may hang") && long.contains("tick=30000"), "{long}");
     assert!(failed.contains("tick=20000 distlock.error=no database"), "{failed}");
     assert!(skipped.contains("tick=40000 distlock.ticks=2 distlock.outcome=overlap"), "{skipped}");
+}
+
+/// A job with a tick every 10 seconds, whose clock begins at zero.
+fn job_of_ten_seconds(key: &'static str) -> Job {
+    let start = Instant::now();
+    let job = LockClient::in_memory().job(LockKey::literal(key)).every(Duration::from_secs(10));
+    job.__clock(move || UNIX_EPOCH + start.elapsed())
+}
+
+/// Work whose runs take so many `seconds`, and then hang.
+fn runs_of(seconds: &'static [u64]) -> impl FnMut(Tick) -> Sleep {
+    let mut seconds = seconds.iter().copied();
+    move |_| sleep(Duration::from_secs(seconds.next().unwrap_or(86_400)))
+}
+
+fn hangs_of(key: &str) -> usize {
+    log::about("may hang").iter().filter(|it| it.contains(&format!("key={key} "))).count()
+}
+
+#[tokio::test(start_paused = true)]
+async fn run_that_outlasts_the_next_tick_and_twice_the_longest_run_gets_one_warning() {
+    if testkit::ran_in_own_process() {
+        return;
+    }
+    drop(log::warnings());
+    // The runs begin at 10, 20 and 30 seconds.
+    for (key, earlier_runs, warned_at) in
+        [("first", &[][..], 20), ("second", &[1], 30), ("slow", &[8, 1], 46)]
+    {
+        tokio::spawn(job_of_ten_seconds(key).run(runs_of(earlier_runs)));
+
+        sleep(Duration::from_secs(warned_at - 1)).await;
+        assert_eq!(hangs_of(key), 0, "{key}");
+        sleep(Duration::from_secs(2)).await;
+        assert_eq!(hangs_of(key), 1, "{key}");
+        sleep(10 * LONG).await;
+        assert_eq!(hangs_of(key), 1, "{key}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn run_with_a_limit_or_without_a_next_tick_or_catching_up_is_not_said_to_hang() {
+    if testkit::ran_in_own_process() {
+        return;
+    }
+    drop(log::warnings());
+    let now = || UNIX_EPOCH + Duration::from_secs(1_009);
+    for job in [
+        job_of_ten_seconds("limited").max_hold(LONG),
+        job_of_ten_seconds("single").at(UNIX_EPOCH + LONG),
+    ] {
+        tokio::spawn(job.run(runs_of(&[])));
+    }
+    let late = job_of_ten_seconds("late").max_lateness(LONG).__clock(now);
+
+    assert_eq!(late.run_once(runs_of(&[5])).await.unwrap(), TickOutcome::Done);
+    sleep(10 * LONG).await;
+
+    assert_eq!(log::about("may hang"), [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn runs_that_another_scheduler_starts_are_compared_with_each_other() {
+    if testkit::ran_in_own_process() {
+        return;
+    }
+    drop(log::warnings());
+    let job = job_of_ten_seconds("tidy");
+    sleep(Duration::from_secs(10)).await;
+
+    for (seconds, warnings) in [(&[20], 1), (&[30], 1), (&[70], 2)] {
+        assert_eq!(job.run_once(runs_of(seconds)).await.unwrap(), TickOutcome::Done);
+        assert_eq!(hangs_of("tidy"), warnings, "{seconds:?}");
+    }
 }
 
 /// The gauges of the last success, the last tick and the next tick of the job `name`.

@@ -18,6 +18,7 @@ use crate::observe::duty::DutyMeter;
 use crate::observe::name::Name;
 use crate::observe::telemetry;
 use crate::util::clock;
+use crate::util::mutex::Mutex;
 
 #[cfg(feature = "cron")]
 mod cron;
@@ -40,6 +41,8 @@ pub struct Job {
     schedule: Result<Schedule, String>,
     max_lateness: Option<Duration>,
     has_own_max_hold: bool,
+    /// Kept here because each call of `run_once` has a new [`Runner`].
+    longest_run: Arc<Mutex<Duration>>,
     clock: Arc<dyn Fn() -> SystemTime + Send + Sync>,
 }
 
@@ -71,6 +74,7 @@ impl LockClient {
             schedule: Err("the job has no schedule: call every(..), cron(..) or at(..)".to_owned()),
             max_lateness: None,
             has_own_max_hold: false,
+            longest_run: Arc::default(),
             clock: Arc::new(clock::wall),
         }
     }
@@ -156,6 +160,9 @@ impl Job {
     ///
     /// Defaults to the `max_hold` of the key or the client. The client's is usually meant for
     /// requests, so a job that inherits it logs a warning.
+    ///
+    /// Without any limit, a run logs one warning when it has outlasted both the next tick and twice the
+    /// longest earlier run on this instance.
     pub fn max_hold(self, max_hold: Duration) -> Self {
         Self { request: self.request.max_hold(max_hold), has_own_max_hold: true, ..self }
     }
@@ -276,6 +283,7 @@ impl Job {
             clock: Arc::clone(&self.clock),
             meter: DutyMeter::job(self.name.clone()),
             refusals: Refusals::default(),
+            longest_run: Arc::clone(&self.longest_run),
         };
         runner.validate()?;
         if let Some(max_hold) = self.request.settings()?.max_hold()

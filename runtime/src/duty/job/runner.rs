@@ -4,12 +4,13 @@
 //! outlasts the slot by [`CLOCK_MARGIN`]. So whoever gets the claim after it has expired finds the
 //! slot over, unless its clock is that far behind the first claimer's.
 
-use std::future::Future;
+use std::convert::Infallible;
+use std::future::{Future, pending};
 use std::mem;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::schedule::{Slot, Timetable};
 use super::tick::{Tick, TickOutcome};
@@ -25,6 +26,7 @@ use crate::observe::telemetry;
 use crate::options::LockOptions;
 use crate::scope::held::HeldLock;
 use crate::util::backoff::{self, Chance};
+use crate::util::mutex::Mutex;
 
 /// By how much the clocks of two instances may differ.
 pub(super) const CLOCK_MARGIN: Duration = Duration::from_secs(5 * 60);
@@ -41,6 +43,8 @@ pub(super) struct Runner {
     pub(super) clock: Arc<dyn Fn() -> SystemTime + Send + Sync>,
     pub(super) meter: DutyMeter,
     pub(super) refusals: Refusals,
+    /// How long the longest run on this instance has taken so far.
+    pub(super) longest_run: Arc<Mutex<Duration>>,
 }
 
 /// Why the work of a tick does not begin.
@@ -102,7 +106,13 @@ impl Runner {
             has_begun = !slot.is_over(self.now());
             if has_begun { work(tick).await.failure() } else { None }
         };
-        let ending = perform(&guard, in_time).await;
+        let began_at = Instant::now();
+        let ending = tokio::select! {
+            biased;
+            ending = perform(&guard, in_time) => ending,
+            never = self.warn_if_hanging(slot) => match never {},
+        };
+        self.note_run(began_at.elapsed());
         let outcome = match ending {
             Ending::Stopped(error) if !has_begun => self.report_skip(slot, error.into()),
             _ if !has_begun => self.report_skip(slot, Skip::Late),
@@ -135,6 +145,24 @@ impl Runner {
             Err(error) => return Err(error),
         }
         Ok(())
+    }
+
+    /// Runs beside the work of `slot`. Without `max_hold`, a run that hangs stops the job, and only
+    /// another instance would log that.
+    async fn warn_if_hanging(&self, slot: Slot) -> Infallible {
+        let is_unlimited = self.request.settings().is_ok_and(|it| it.max_hold().is_none());
+        if is_unlimited && let Some(next) = self.timetable.schedule.after(slot.tick) {
+            // A whole period from now, since the next tick of a run that catches up may have passed.
+            let limit = (next - slot.tick).max(*self.longest_run.lock() * 2);
+            sleep(limit).await;
+            telemetry::run_may_hang(&self.key, slot.tick, limit);
+        }
+        pending().await
+    }
+
+    fn note_run(&self, duration: Duration) {
+        let mut longest = self.longest_run.lock();
+        *longest = duration.max(*longest);
     }
 
     /// Claims the tick, and then waits for the job's own lock.

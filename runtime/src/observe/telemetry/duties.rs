@@ -142,6 +142,18 @@ pub(crate) fn ticks_missed(key: &LockKey, first: Duration, count: usize, outcome
     );
 }
 
+/// The run of `tick` has no `max_hold`, and is still going after an unusual `duration`.
+pub(crate) fn run_may_hang(key: &LockKey, tick: Duration, duration: Duration) {
+    event!(
+        WARN,
+        "a run of a job has outlasted its next tick and may hang: no instance runs the job until it \
+         ends. Set max_hold(..) on the job to cancel such a run",
+        "distlock.key" = key,
+        "distlock.tick" = tick.as_millis(),
+        "distlock.seconds" = duration.as_secs_f64()
+    );
+}
+
 /// A job was started after its last tick.
 pub(crate) fn no_tick_left(key: &LockKey) {
     event!(WARN, "a job does not run: all its ticks are in the past", "distlock.key" = key);
