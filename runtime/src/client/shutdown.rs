@@ -29,7 +29,8 @@ impl LockClient {
     ///
     /// # Errors
     ///
-    /// `ShutDown`: some locks could not be released; they expire with their leases.
+    /// `ShutDown`: some locks are still held, or the store has not confirmed their release in time.
+    /// They expire with their leases.
     pub async fn shutdown(&self, deadline: Duration) -> Result<(), LockError> {
         self.shut_down(deadline, RELEASE_WITHIN).await.released
     }
@@ -102,8 +103,10 @@ fn not_released(table: &LockTable) -> LockError {
     let left: BTreeSet<_> = table.unsettled_keys().filter(|key| !held.contains(key)).collect();
     let mut texts = Vec::new();
     if !held.is_empty() {
+        // A key counts as held until the release that its holder awaits is answered.
         texts.push(format!(
-            "a guard, or code that cannot be stopped, still holds {}: release or drop guards before the shutdown",
+            "a guard, or code that cannot be stopped, still holds {}, or a release is not confirmed \
+             yet: release or drop guards before the shutdown, and allow more time if the store is slow",
             named(&held)
         ));
     }

@@ -8,12 +8,12 @@ use testkit::{
     Proxy, RedisServer, Store, acquire_command, eventually, on_every_store, patient, unique_key,
 };
 use tokio::runtime::Builder;
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use crate::common::{
-    Inside, LONG, LockText, PAST_ONE_LEASE, RENEWED, SOON, bound, connected, freed, ms, poll_once,
-    queued, slack,
+    Inside, LONG, LockText, PAST_ONE_LEASE, RENEWED, SOON, bound, connected, freed, literal, ms,
+    poll_once, queued, slack,
 };
 
 on_every_store! {
@@ -237,6 +237,24 @@ async fn release_of_a_guard_after_the_shut_down_is_waited_for() {
     let left: Option<String> =
         redis::AsyncCommands::get(&mut server.connection().await, key).await.unwrap();
     assert_eq!(left, None);
+}
+
+#[tokio::test]
+async fn release_without_a_reply_is_named_as_a_cause() {
+    let server = RedisServer::start();
+    let proxy = Proxy::start(server.address());
+    let client = patient(proxy.url()).lease(LONG).build().unwrap();
+    let (begin, mut begun) = mpsc::unbounded_channel();
+    tokio::spawn(client.leader(literal("leader")).run(move |term| {
+        begin.send(()).unwrap();
+        async move { term.stopping().await }
+    }));
+    begun.recv().await.unwrap();
+    proxy.delay_replies(LONG);
+
+    let error = client.shutdown(ms(100)).await.unwrap_err().to_string();
+
+    assert!(error.contains(r#""leader""#) && error.contains("not confirmed"), "{error}");
 }
 
 /// Otherwise the call would join the queue after its waiters were notified, and wait in vain.
