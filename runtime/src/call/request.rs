@@ -179,6 +179,9 @@ fn gather(
     if let Some(key) = keys.first().filter(|_| settings.ignores_retry_errors()) {
         telemetry::retry_errors_ignored(&key.name);
     }
+    if settings.ignores_a_min_hold {
+        telemetry::min_hold_ignored(keys.iter().map(|key| &*key.name).collect());
+    }
     let want = |(at, key): (_, &NamedKey)| {
         Wanted::new(client, &key.text, key.name.clone(), key.capacity, at)
     };

@@ -61,7 +61,9 @@ impl LockRequest {
 
     pub(super) fn all(client: &LockClient, keys: Vec<LockKey>) -> Self {
         // The first key that declares a setting decides it for all of them.
-        let settings = declared(client, keys.iter().rev().filter_map(LockKey::options));
+        let options = || keys.iter().rev().filter_map(LockKey::options);
+        let mut settings = declared(client, options());
+        settings.ignores_a_min_hold = LockOptions::differ_in_min_hold(options());
         let keys = Keys::all(client, keys);
         Self { state: Arc::clone(&client.0.state), keys, settings }
     }

@@ -183,6 +183,10 @@ impl LockOptions {
     /// body ends. A call then tries once, unless it sets a [`wait`](Self::wait) of its own. To run
     /// work once per tick of a schedule, use [a job](crate::guide::jobs).
     ///
+    /// A call with several keys has one `min_hold`: its own, or else that of the first key that declares
+    /// one. If its keys declare different values, that logs a warning. To combine two rate limits,
+    /// stack two attributes.
+    ///
     /// Defaults to none: the lock is free when the body has ended.
     pub const fn min_hold(mut self, min_hold: Duration) -> Self {
         self.min_hold = Some(min_hold);

@@ -18,6 +18,12 @@ impl LockOptions {
         Ok(Settings { sets_wait: false, pairs: Pairs::NONE, is_checked: true, ..settings })
     }
 
+    /// Whether two of `all` set different values of `min_hold`.
+    pub(crate) fn differ_in_min_hold<'a>(all: impl Iterator<Item = &'a Self>) -> bool {
+        let mut min_holds = all.filter_map(|options| options.min_hold);
+        min_holds.next().is_some_and(|first| min_holds.any(|other| other != first))
+    }
+
     /// The holder limit that these options set.
     pub(crate) fn capacity(&self) -> Capacity {
         Capacity { shared: self.shared, max_holders: self.max_holders }
@@ -97,6 +103,8 @@ pub(crate) struct Settings {
     pub(crate) is_election: bool,
     /// Whether the call may let go of the hold before its body begins.
     pub(crate) is_tentative: bool,
+    /// Whether `min_hold` is that of one key, and another key of the call declares a different one.
+    pub(crate) ignores_a_min_hold: bool,
     pairs: Pairs,
     /// Whether `wait` was set for this lock, rather than as a client default.
     sets_wait: bool,
@@ -122,6 +130,7 @@ impl Settings {
         fencing: false,
         is_election: false,
         is_tentative: false,
+        ignores_a_min_hold: false,
         pairs: Pairs::NONE,
         sets_wait: false,
         is_checked: true,
@@ -207,6 +216,7 @@ impl Settings {
         self.lease = options.lease.map_or(self.lease, nanos);
         self.max_hold = options.max_hold.map_or(self.max_hold, |cap| nanos(cap).min(NO_CAP - 1));
         self.min_hold = options.min_hold.map_or(self.min_hold, nanos);
+        self.ignores_a_min_hold &= options.min_hold.is_none();
         self.retry_errors = options.retry_errors.map_or(self.retry_errors, nanos);
         self.max_waiters = options.max_waiters.unwrap_or(self.max_waiters);
         self.capacity.set(options);
