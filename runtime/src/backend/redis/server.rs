@@ -253,8 +253,16 @@ impl Server {
     /// it has. It must then be about one lock.
     ///
     /// Any proxy counts, since it may get more servers later, or route by the prefix of a key.
+    /// Without `EVAL`, the probe for several servers cannot run, so whatever may be a proxy counts.
     pub(crate) fn may_be_sharded(&self) -> bool {
-        self.is(Fact::Proxied) || self.is(Fact::Sharded)
+        self.is(Fact::Proxied)
+            || self.is(Fact::Sharded)
+            || self.is(Fact::LacksEval) && self.may_be_proxy()
+    }
+
+    /// Whether the address may be that of a proxy. A cluster and sentinels name the servers themselves.
+    pub(crate) fn may_be_proxy(&self) -> bool {
+        !self.is_routed && !self.follows_sentinels()
     }
 
     /// Whether a new connection to `address` must check the user's permissions. Always true if the

@@ -13,8 +13,25 @@ async fn proxy_with_a_name_of_its_own_gets_one_lock_in_each_script() {
     let proxy = ShardingProxy::by_prefix(Keyless::PassesOn, "cart:");
     let greeting = [("server", "envoy-redis-proxy"), ("version", "6.0.0"), ("role", "master")];
     let envoy = Imitation::of_greeting(proxy.address(), &greeting);
-    let [readers, writer] =
-        [(); 2].map(|()| patient(envoy.url()).wait(LONG).lease(LONG).build().unwrap());
+    assert_each_lock_reaches_its_server(&envoy.url(), &proxy).await;
+}
+
+/// The probe for several servers needs `EVAL`, so it finds nothing here.
+#[tokio::test]
+async fn proxy_without_eval_gets_one_lock_in_each_script() {
+    let proxy = ShardingProxy::start(Keyless::PassesOn, None);
+    let hardened = Imitation::of_requests(proxy.address(), |words| {
+        if words[0] == "EVAL" {
+            words[0] = "DISABLED".to_owned();
+        }
+        None
+    });
+    assert_each_lock_reaches_its_server(&hardened.url(), &proxy).await;
+}
+
+/// Takes many locks concurrently at `url`, which leads to `proxy`.
+async fn assert_each_lock_reaches_its_server(url: &str, proxy: &ShardingProxy) {
+    let [readers, writer] = [(); 2].map(|()| patient(url).wait(LONG).lease(LONG).build().unwrap());
     let keys: Vec<_> = (0..24).map(|it| format!("{}:{it}", ["stock", "cart"][it % 2])).collect();
     let left = || keys.iter().filter(|key| proxy.server_of(key).run(&["EXISTS", key])).count();
 

@@ -173,7 +173,6 @@ impl Questions {
         let (takes_any, is_resp3) = (dialect != Dialect::KeysOnly, dialect == Dialect::Resp3);
         // Once per address: after a failover the new server may have other permissions and settings.
         let is_first = server.wants_permissions(&found.address);
-        let may_be_proxy = !server.is_routed && !server.follows_sentinels();
         // Other users are asked once their permissions are known, so that `ACL LOG` stays empty.
         let is_default_user = settings.username().is_none_or(|user| user == DEFAULT_USER);
         let wants_replicas = is_first && is_default_user && minds_replicas(server, dialect);
@@ -190,7 +189,7 @@ impl Questions {
         if is_first {
             asked.permissions = asked.add(permissions::questions(server));
         }
-        if is_first && may_be_proxy {
+        if is_first && server.may_be_proxy() {
             asked.sharding = asked.add(sharding::questions());
         }
         if wants_replicas {
