@@ -93,6 +93,33 @@ async fn routing_errors_in_several_rehearsals_are_outwaited() {
     }
 }
 
+/// Since Redis 7.2, the error names the user.
+#[tokio::test]
+async fn missing_permission_is_no_routing_error_whatever_the_user_is_called() {
+    let server = RedisServer::start();
+    for reply in [
+        "-ERR ACL failure in script: User backend has no permissions to run the 'hexists' command",
+        "-NOPERM User upstream has no permissions to run the 'eval' command",
+    ] {
+        let text = refusal_of(&answering(&server, vec![reply; 1_000]).0).await;
+        assert!(text.contains("no permissions"), "{text}");
+    }
+}
+
+#[tokio::test]
+async fn user_named_backend_is_refused_for_a_permission_that_only_the_self_test_misses() {
+    let server = RedisServer::start();
+    for user in ["app", "backend"] {
+        server
+            .run::<()>(&["ACL", "SETUSER", user, "on", ">sesame", "~*", "&*", "+@all", "-hexists"]);
+
+        let text =
+            refusal_of(&format!("redisson+redis://{user}:sesame@{}", server.address())).await;
+
+        assert!(text.contains("cannot keep a lock"), "{text}");
+    }
+}
+
 /// The second owner then gets the key, though nothing was reordered.
 #[tokio::test]
 async fn errors_for_the_first_owner_refuse_no_server() {

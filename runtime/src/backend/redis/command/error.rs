@@ -184,7 +184,8 @@ pub(crate) fn has_no_route(error: &RedisError) -> bool {
     let text = words(error).to_lowercase();
     let of_routes = ["backend", "clusterdown", "is down", "no route", "upstream"];
     let of_sockets = ["broken pipe", "connection", "timed out", "timeout", "unreachable"];
-    of_routes.iter().chain(&of_sockets).any(|words| text.contains(words))
+    // An ACL error repeats the name of the user, which may contain any of these words.
+    !is_forbidden(error) && of_routes.iter().chain(&of_sockets).any(|words| text.contains(words))
 }
 
 /// A cluster node's reply that another node must execute the request.
