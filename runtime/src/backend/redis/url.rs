@@ -106,14 +106,21 @@ impl Reader<'_> {
         let is_detail = |name: &str| {
             is_about_tls(name) && !SWITCHES.contains(&name) && !name.starts_with("sentin")
         };
-        let meant =
-            self.untaken(is_detail).into_iter().find(|(name, value)| !turns_off(name, value));
+        // A Unix socket sends nothing over a network.
+        let is_remote = !self.url.scheme().ends_with("unix");
+        let meant = self.untaken(|_| true).into_iter().find(|(name, value)| {
+            is_detail(&name.to_ascii_lowercase()) && !turns_off(name, value)
+                || is_remote && turns_on(name, value)
+        });
         if let Some((name, _)) = meant.filter(|_| !has_tls && !is_declined) {
             // A name that may be a piece of a password is not listed.
             let name = if self.url.ignored().contains(&name) { &name } else { "a parameter" };
-            return Err(self.unusable(&format!(
-                "{name} is about TLS, which only rediss:// uses (ssl=false declines it)"
-            )));
+            return Err(format!(
+                "{name} in the {}: URL is about TLS, but the connection would not be encrypted: \
+                 write rediss:// or add ssl=true to use TLS, or write redis:// with ssl=false to \
+                 connect without it",
+                self.url.scheme()
+            ));
         }
         if has_tls && self.url.fragment().is_some() {
             let reason = "it has a #, but the server's certificate is always checked (name its CA \
@@ -185,9 +192,21 @@ pub(super) fn info(address: ConnectionAddr, settings: RedisConnectionInfo) -> Co
 
 /// Whether a parameter about TLS says no, as `requireSSL=false` and `disableTLS=true` do.
 fn turns_off(name: &str, value: &str) -> bool {
+    OFF.contains(&value) || is_negative(name) && ON.contains(&value)
+}
+
+/// Whether a parameter asks for TLS indirectly: `scheme=tls`, `secure=true` or `disableTLS=false`.
+fn turns_on(name: &str, value: &str) -> bool {
+    match &*name.to_ascii_lowercase() {
+        "scheme" => is_about_tls(value) || ["rediss", "valkeys"].contains(&value),
+        "secure" => ON.contains(&value),
+        _ => is_negative(name) && OFF.contains(&value),
+    }
+}
+
+fn is_negative(name: &str) -> bool {
     let name = name.to_ascii_lowercase().replace(['-', '_'], "");
-    let is_negative = ["disablessl", "disabletls", "nossl", "notls"].contains(&&*name);
-    OFF.contains(&value) || is_negative && ON.contains(&value)
+    ["disablessl", "disabletls", "nossl", "notls"].contains(&&*name)
 }
 
 pub(super) const PORT: u16 = 6379;

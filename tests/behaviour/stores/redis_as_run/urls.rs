@@ -77,9 +77,21 @@ fn wish_for_tls_under_any_name_is_refused_on_a_plain_line() {
         "redis-cluster://a,b",
         "redis-sentinel://a,b/orders",
     ] {
-        for name in ["requireSSL", "enableTLS", "useTls", "startTLS", "disableTlsVerification"] {
-            let text = fault_in(&format!("{start}?{name}=true"));
-            assert!(text.contains(name) && text.contains("rediss://"), "{text}");
+        for (name, value) in [
+            ("scheme", "tls"),
+            ("scheme", "rediss"),
+            ("secure", "true"),
+            ("Secure", "1"),
+            ("disableTLS", "false"),
+            ("no_ssl", "0"),
+            ("requireSSL", "true"),
+            ("enableTLS", "true"),
+            ("useTls", "true"),
+            ("startTLS", "true"),
+            ("disableTlsVerification", "true"),
+        ] {
+            let text = fault_in(&format!("{start}?{name}={value}"));
+            assert!(text.contains(name) && text.contains("write rediss://"), "{text}");
             assert!(!text.contains("sesame"), "{text}");
         }
     }
@@ -90,6 +102,12 @@ fn wish_for_tls_under_any_name_is_refused_on_a_plain_line() {
         "redis://h?requireSSL=false",
         "redis://h?disableTLS=true",
         "redis://h?no_ssl=1",
+        "redis://h?disableTlsVerification=false",
+        "redis://h?scheme=tcp",
+        "redis://h?secure=false",
+        "redis://h?secure=true&ssl=false",
+        "rediss://h?scheme=tls&secure=true&disableTLS=false",
+        "unix:///run/redis.sock?secure=true&disableTLS=false",
         "redis-sentinel://h/orders?sentinel_tls=yes",
     ] {
         LockClient::builder().url(url).build().expect(url);
