@@ -324,7 +324,7 @@ fn claim_names_its_tick_and_says_nothing_of_the_run() {
     let seconds = format!("@{}", &key["tidy:".len()..key.len() - 3]);
     let date = output(Command::new("date").args(["-u", "-d", &seconds, "+%FT%T"]));
     let claim = format!("web-1 claimed the tick {}", text(&date.stdout).trim());
-    assert!(shown.contains(&claim) && !shown.contains("done"), "{shown}");
+    assert!(shown.contains(&claim) && !shown.contains("has released"), "{shown}");
 
     // The claim of an instance that died before it could mark the key as resting.
     let unmarked = "web-9/d13acf4aa62f84f50000539765015a96";

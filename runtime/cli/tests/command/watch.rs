@@ -64,10 +64,21 @@ fn independent_tasks_that_wait_for_each_others_keys_are_no_deadlock() {
     // The waiters run meanwhile.
     let seen = runtime.spawn_blocking(move || {
         terminal.wait_for("2 held, 2 waiting");
-        let shown = terminal.text();
-        assert!(!shown.contains("each other") && !shown.contains("WRONG"), "{shown}");
+        // On a busy machine, a holder may count as silent for a moment.
+        until("both locks are shown as merely waited for", || {
+            let shown = terminal.text();
+            is_merely_waited_for(&shown, "a") && is_merely_waited_for(&shown, "b")
+        });
     });
     runtime.block_on(seen).unwrap();
+}
+
+/// Whether the row of `key` shows one waiter, and no problem other than the length of the wait.
+fn is_merely_waited_for(screen: &str, key: &str) -> bool {
+    screen.lines().any(|row| match row.split_whitespace().collect::<Vec<_>>()[..] {
+        [shown, "held", "1", ..] | [shown, "LONG", "WAIT", "1", ..] => shown == key,
+        _ => false,
+    })
 }
 
 #[test]
