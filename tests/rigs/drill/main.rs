@@ -32,7 +32,7 @@
 //! - the fenced store took no stale write, and each token was higher than all that were drawn before
 //!   it was asked for;
 //! - nothing hung, no refusal came much later than `wait`, everybody worked again soon after each
-//!   fault, and at the end nothing was left in Redis.
+//!   fault, and at the end nothing was left in Redis but queues that expire within 15 seconds.
 //!
 //! The output ends with a table like the one below. Recovery from a fault is complete when every
 //! process, and on each key both the exclusive and the non-exclusive callers, have finished work

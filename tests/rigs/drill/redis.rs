@@ -109,10 +109,29 @@ impl Redis {
         Ok(())
     }
 
-    /// The keys left in Redis, except the fencing counters.
+    /// The keys left in Redis, except the fencing counters and the queues that are about to expire.
     pub(crate) fn left_behind(&self) -> Result<Vec<String>> {
-        let keys: Vec<String> = self.ask(&["KEYS", "*"])?;
-        Ok(keys.into_iter().filter(|key| key != "distlock:fence").collect())
+        let mut left = Vec::new();
+        for key in self.ask::<Vec<String>>(&["KEYS", "*"])? {
+            if key != "distlock:fence" && !self.is_expiring_queue(&key)? {
+                left.push(key);
+            }
+        }
+        Ok(left)
+    }
+
+    /// Whether `key` is one of the two keys of a queue, and expires within [`QUEUE_TTL`].
+    ///
+    /// When [`Kind::HalfQueue`] deletes one of these keys, the other may keep entries that no script
+    /// removes. Only its TTL removes that key, and the TTL is much longer than the drill's leases.
+    fn is_expiring_queue(&self, key: &str) -> Result<bool> {
+        if !key.ends_with("}:queue") && !key.ends_with("}:waiters") {
+            return Ok(false);
+        }
+        // Setting the clock back lengthens every TTL.
+        let is_clock_behind = self.clock.as_ref().is_some_and(ServerClock::is_behind);
+        let ttl: i64 = self.ask(&["PTTL", key])?;
+        Ok(ttl != NO_TTL && (ttl <= milliseconds(QUEUE_TTL) || is_clock_behind))
     }
 
     /// Corrects the clock before a fault wipes the fencing counters, which restart from the clock.
@@ -156,3 +175,31 @@ const MISSING_RIGHTS: &[&[&str]] = &[
     &["-@all"],
 ];
 const HOUR: i64 = 3_600_000;
+/// The TTL that the library gives the keys of a queue: its `Pace::KEEP_PLACE`.
+const QUEUE_TTL: Duration = Duration::from_secs(15);
+/// The reply of `PTTL` for a key that never expires.
+const NO_TTL: i64 = -1;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn queue_is_left_behind_unless_it_expires_in_time() {
+        let redis = Redis::start();
+        for words in [
+            &["SET", "distlock:{orphan}:queue", "", "EX", "15"][..],
+            &["SET", "distlock:{orphan}:waiters", "", "EX", "15"],
+            &["SET", "distlock:{endless}:waiters", ""],
+            &["SET", "distlock:{late}:waiters", "", "EX", "3600"],
+            &["SET", "lock", "", "EX", "3600"],
+        ] {
+            redis.ask::<()>(words).unwrap();
+        }
+
+        let mut left = redis.left_behind().unwrap();
+
+        left.sort();
+        assert_eq!(left, ["distlock:{endless}:waiters", "distlock:{late}:waiters", "lock"]);
+    }
+}

@@ -33,7 +33,7 @@ pub(crate) fn run(plan: &Plan, program: &dyn Fn() -> Command) -> Result<bool> {
     if let Err(error) = stopped {
         run.crew.witness.judge().find(clock::now(), &error.to_string());
     }
-    // Give the locks and queue entries of killed processes time to expire.
+    // Give the locks of killed processes time to expire.
     let patience = Instant::now() + 4 * LEASE;
     while !run.crew.left_behind()?.is_empty() && Instant::now() < patience {
         thread::sleep(Duration::from_millis(50));
