@@ -25,7 +25,7 @@ use std::time::Duration;
 use distlock::{LockClient, LockError, LockErrorKind, LockScope};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use testkit::{Store, eventually, on_every_store, unique_key};
+use testkit::{Store, eventually, on_basic_stores, on_every_store, unique_key};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -36,25 +36,30 @@ on_every_store! {
     recursion_releases_once,
     branches_with_nothing_held_outside_exclude_each_other,
     fifty_futures_of_one_task_are_inside_one_after_the_other,
-    branches_inside_one_hold_enter_one_after_the_other,
-    branch_waits_for_its_sibling_no_longer_than_its_wait,
-    scopes_of_one_nested_guard_enter_one_after_the_other,
-    panic_in_a_nested_call_lets_its_sibling_in,
-    ancestor_never_blocks_a_descendant,
     stacked_keys_are_held_until_their_own_function_ends,
-    nested_call_in_select_enters,
     spawned_task_does_not_inherit,
     instrumented_task_enters_and_keeps_the_lock,
     instrumented_task_is_dropped_when_the_lock_is_lost,
-    instrumented_task_keeps_the_lock_before_its_first_poll,
-    instrumented_task_that_starts_too_late_does_not_run,
-    guard_held_by_hand_is_in_scope_only_where_it_says_so,
-    not_reentrant_call_is_refused_at_once,
     nested_call_leaves_the_lease_of_the_outer_one_alone: leases,
     nested_call_after_the_loss_does_not_enter,
     another_client_in_the_same_chain_is_another_owner,
     loop_of_nested_calls_ends_with_one_hold,
     next_call_of_the_same_task_is_a_new_hold,
+}
+
+// The process decides these cases by itself. They send the store no requests but those that the
+// tests above send to every store.
+on_basic_stores! {
+    branches_inside_one_hold_enter_one_after_the_other,
+    branch_waits_for_its_sibling_no_longer_than_its_wait,
+    scopes_of_one_nested_guard_enter_one_after_the_other,
+    panic_in_a_nested_call_lets_its_sibling_in,
+    ancestor_never_blocks_a_descendant,
+    nested_call_in_select_enters,
+    instrumented_task_keeps_the_lock_before_its_first_poll,
+    instrumented_task_that_starts_too_late_does_not_run,
+    guard_held_by_hand_is_in_scope_only_where_it_says_so,
+    not_reentrant_call_is_refused_at_once,
     blocking_work_beside_the_body_does_not_inherit,
     local_tasks_inherit_only_from_the_body_that_drives_them,
 }
