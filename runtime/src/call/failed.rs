@@ -1,11 +1,7 @@
 //! A call that did not get its lock.
 
-use std::sync::Arc;
-
 use crate::error::{LockError, LockErrorKind};
-use crate::hold::caller::Caller;
 use crate::observe::attempt::Attempt;
-use crate::observe::overload::Unserved;
 
 /// A refusal that metrics have not counted yet, since the call may still run unlocked.
 pub(super) struct FailedCall {
@@ -14,30 +10,6 @@ pub(super) struct FailedCall {
 }
 
 impl FailedCall {
-    /// The refusal of a `caller`, which the log and the page for operators learn of.
-    pub(super) fn of(caller: &Caller, error: LockError, attempt: Attempt) -> Self {
-        let client = caller.client();
-        if error.kind() == LockErrorKind::Backend {
-            client.outages.call_failed(&error);
-        }
-        client.recent.refused(&error, caller.settings());
-        if let Some(key) = error.key().filter(|_| error.is_busy()) {
-            let is_full = error.kind() == LockErrorKind::QueueFull;
-            let why = if is_full { Unserved::QueueFull } else { Unserved::TimedOut };
-            caller.note_overload(key, why);
-        }
-        Self { error, attempt }
-    }
-
-    /// A `wait` that ended unanswered was for a busy key if the try before it had found a `holder`.
-    pub(super) fn behind(mut self, holder: Option<Arc<str>>) -> Self {
-        if holder.is_some() && self.error.kind() == LockErrorKind::Timeout && !self.error.is_busy()
-        {
-            self.error = self.error.with_owner(holder).busy();
-        }
-        self
-    }
-
     /// Adds to a `Timeout` that the call had `got` so many of `all` its keys.
     pub(super) fn after(mut self, got: usize, all: usize) -> Self {
         if self.error.kind() == LockErrorKind::Timeout && all > 1 {

@@ -16,11 +16,10 @@ use tokio::time::timeout;
 use super::entries::{CONCURRENT_KEYS, Entered, Entries};
 use super::failed::FailedCall;
 use super::nested;
-use super::queued::Queued;
 use crate::error::LockError;
 use crate::hold::Hold;
 use crate::hold::caller::Caller;
-use crate::hold::obstacles::Obstacles;
+use crate::hold::obstacles::{CallHistory, Obstacles};
 use crate::hold::refusal::Refusal;
 use crate::observe::attempt::Attempt;
 use crate::observe::name::Name;
@@ -76,7 +75,7 @@ impl Gathering {
         let mut rounds = if self.settings.wait().is_zero() { 0 } else { ROUNDS };
         // The call has exactly the keys before this one.
         let mut next = 0;
-        let mut queued = Queued::default();
+        let mut call = CallHistory::new(self.settings.wait());
         while next < keys.len() {
             let awaited = next + if rounds > 0 { self.longest_queue(&keys[next..]) } else { 0 };
             if awaited > next {
@@ -85,13 +84,13 @@ impl Gathering {
                 next = 0;
             }
             let further = keys.len() - next - 1;
-            match self.wait_for(&mut keys[awaited], further, &mut queued).await {
+            match self.wait_for(&mut keys[awaited], further, &mut call).await {
                 Ok(taken) => (keys[awaited].taken, keys[awaited].holder) = (Some(taken), None),
                 Err(mut failed) => {
                     if failed.error.is_outage() {
                         failed = self.look_beyond(failed, awaited, &mut keys).await;
                     }
-                    return Err(failed.after(next, keys.len()).behind(keys[awaited].holder.take()));
+                    return Err(failed.after(next, keys.len()));
                 }
             }
             next += if rounds > 0 { self.try_together(&mut keys[next..]).await } else { 1 };
@@ -117,12 +116,12 @@ impl Gathering {
         &self,
         wanted: &mut Wanted,
         further: usize,
-        queued: &mut Queued,
+        call: &mut CallHistory,
     ) -> Result<Taken, FailedCall> {
         let asked_at = self.client.now();
         if let Some(around) = &wanted.around {
             let entered = nested::enter(around, &self.client, &self.settings(wanted)).await;
-            queued.add(&wanted.key, self.client.now().since(asked_at));
+            call.add_queueing(&wanted.key, self.client.now().since(asked_at));
             return entered
                 .map(Taken::Nested)
                 .map_err(|error| FailedCall { error, attempt: self.attempt(wanted) });
@@ -135,15 +134,16 @@ impl Gathering {
         caller.lacks_other_keys = further > 0;
         caller.met = mem::take(&mut wanted.met);
         let acquired = caller.acquire().await;
-        queued.add(&wanted.key, caller.queued_for());
+        call.add_queueing(&wanted.key, caller.queued_for());
         match acquired {
             Ok(hold) => {
                 attempt.set_aside();
                 Ok(Taken::new(hold, attempt, &caller, wanted))
             }
             Err(refusal) => {
-                let error = caller.error(refusal, asked_at.since(self.begun_at));
-                Err(FailedCall::of(&caller, queued.explain(error, self.settings.wait()), attempt))
+                call.holder_at_last_try.clone_from(&wanted.holder);
+                let error = caller.fail(refusal, asked_at.since(self.begun_at), call);
+                Err(FailedCall { error, attempt })
             }
         }
     }
@@ -201,7 +201,7 @@ impl Gathering {
                 is_up && it.taken.is_none()
             });
             let tries = join_all(others.map(|key| async {
-                let tried = single.wait_for(key, 0, &mut Queued::default()).await;
+                let tried = single.wait_for(key, 0, &mut CallHistory::default()).await;
                 let mut miss = tried.map(|_| key.holder = None).err()?;
                 miss.attempt.set_aside();
                 Some(miss.error).filter(|error| !error.is_outage())

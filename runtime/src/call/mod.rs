@@ -8,6 +8,5 @@ pub(crate) mod future;
 mod gather;
 pub(crate) mod guard;
 mod nested;
-mod queued;
 pub(crate) mod request;
 pub(crate) mod slots;

@@ -11,10 +11,10 @@ use super::entries::{Entered, Entries};
 use super::failed::FailedCall;
 use super::gather::{Gathering, Wanted};
 use super::nested;
-use super::queued::Queued;
 use crate::backend::BoxFuture;
 use crate::error::LockError;
 use crate::hold::caller::Caller;
+use crate::hold::obstacles::CallHistory;
 use crate::observe::attempt::Attempt;
 use crate::observe::name::Name;
 use crate::observe::telemetry;
@@ -117,11 +117,9 @@ fn acquire(client: &Arc<ClientState>, key: &NamedKey, settings: &Settings) -> Be
                 Ok(Entries::one(Entered::first(hold, caller.settings(), timer), caller.settings()))
             }
             Err(refusal) => {
-                let mut queued = Queued::default();
-                queued.add(caller.key(), caller.queued_for());
-                let error = caller.error(refusal, Duration::ZERO);
-                let error = queued.explain(error, caller.settings().wait());
-                Err(FailedCall::of(&caller, error, attempt))
+                let mut call = CallHistory::new(caller.settings().wait());
+                call.add_queueing(caller.key(), caller.queued_for());
+                Err(FailedCall { error: caller.fail(refusal, Duration::ZERO, &call), attempt })
             }
         }
     }))
@@ -141,8 +139,8 @@ pub(crate) fn refusal_of_full_queue(
     let caller = Caller::new(Arc::clone(client), text, name, client.adapt(settings).ok()?);
     caller.finds_queue_full().then(|| {
         let attempt = Attempt::new(&key.name, &key.text, client.clock, &settings);
-        let error = caller.error(crate::hold::refusal::Refusal::QueueFull, Duration::ZERO);
-        let FailedCall { error, attempt } = FailedCall::of(&caller, error, attempt);
+        let refusal = crate::hold::refusal::Refusal::QueueFull;
+        let error = caller.fail(refusal, Duration::ZERO, &CallHistory::default());
         attempt.refused(&error);
         error
     })

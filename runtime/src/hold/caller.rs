@@ -15,12 +15,12 @@ use tokio::task::coop::consume_budget;
 use tokio::time::{sleep, timeout};
 
 use super::direct_try::DirectTry;
-use super::obstacles::Obstacles;
+use super::obstacles::{CallHistory, Obstacles};
 use super::pending_grant::PendingGrant;
-use super::refusal::{Refusal, check_running, within};
+use super::refusal::{Refusal, Verdict, check_running, within};
 use super::{Grant, Hold};
 use crate::backend::{Channel, Expiry, Lock, StoreErrorKind};
-use crate::error::LockError;
+use crate::error::{LockError, LockErrorKind};
 use crate::observe::by_name::Call;
 use crate::observe::name::Name;
 use crate::observe::overload::Unserved;
@@ -284,16 +284,16 @@ impl Caller {
         self.until.map(|until| until.since(self.client.now()))
     }
 
-    /// The error for a refusal of [`acquire`](Self::acquire), in a call that has `spent` some time on
-    /// other keys. The caller is still in the queue, which knows the holder.
-    pub(crate) fn error(&self, refusal: Refusal, spent: Duration) -> LockError {
+    /// Turns a refusal of [`acquire`](Self::acquire) into the call's error, and records the failure.
+    /// The call has `spent` some of its `wait` on other keys.
+    ///
+    /// Call this before dropping the caller: the queue forgets the holder when its last waiter leaves.
+    pub(crate) fn fail(&self, refusal: Refusal, spent: Duration, call: &CallHistory) -> LockError {
         let (client, key) = (&self.client, &self.key);
         let ticket = if let QueuePlace::Waiting(ticket) = self.place { Some(ticket) } else { None };
-        let mut report = client.update(|table| {
-            let mut report = table.waiters.report(key, self.begun_at, ticket);
-            if matches!(refusal, Refusal::TimedOut) {
-                self.met.correct(&mut report, client, table);
-            }
+        let mut report = client.table().waiters.report(key, self.begun_at, ticket);
+        let verdict = refusal.verdict(client, key, &mut report, &self.met, call);
+        client.update(|table| {
             let by_name = &mut table.stats;
             by_name.failed(&self.name);
             let name = by_name.id(&self.name);
@@ -304,7 +304,6 @@ impl Caller {
             {
                 by_name.timeouts.add(&self.name, key, holder, client.now());
             }
-            report
         });
         if client.capabilities.expiry != Expiry::WithLease {
             // Without leases, the end of the other hold cannot be predicted.
@@ -314,11 +313,31 @@ impl Caller {
             Expiry::WithProcess => Settings::DEFAULT.lease(),
             Expiry::WithLease | Expiry::WithSession(_) => self.settings.lease(),
         };
-        refusal.error(client, key, self.settings.capacity.kind(), self.begun_at - spent, &report)
+        let error = refusal
+            .error(verdict.clone(), client, key, self.settings.capacity.kind(), &report)
+            .with_waited(client.now().since(self.begun_at - spent));
+        self.record(&error);
+        match verdict {
+            // Only the caller is told of this holder. Operators see what the wait itself has found.
+            Verdict::BusyAtLastTry(holder) => error.with_owner(Some(holder)).busy(),
+            _ => error,
+        }
+    }
+
+    /// Reports the call's `error` to the log and to the page for operators.
+    fn record(&self, error: &LockError) {
+        if error.kind() == LockErrorKind::Backend {
+            self.client.outages.call_failed(error);
+        }
+        self.client.recent.refused(error, &self.settings);
+        if let Some(key) = error.key().filter(|_| error.is_busy()) {
+            let is_full = error.kind() == LockErrorKind::QueueFull;
+            self.note_overload(key, if is_full { Unserved::QueueFull } else { Unserved::TimedOut });
+        }
     }
 
     /// Counts this caller if it was ready to wait for the busy `key`, and logs a summary if one is due.
-    pub(crate) fn note_overload(&self, key: &str, why: Unserved) {
+    fn note_overload(&self, key: &str, why: Unserved) {
         if self.settings.expects_a_holder() || self.settings.max_waiters == 0 {
             return;
         }

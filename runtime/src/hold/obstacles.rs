@@ -1,10 +1,11 @@
-//! What has stood in a caller's way. Only a rival makes its refusal busy.
+//! What a call remembers of its attempts, to explain a failure.
+//!
+//! This file only keeps the facts. [`Refusal::verdict`](super::refusal::Refusal::verdict) draws the
+//! conclusion.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use super::refusal::ends_with_own_hold;
-use crate::protocol::waiters::ContentionReport;
-use crate::state::{ClientState, LockTable};
 use crate::util::clock::Timestamp;
 
 /// What a caller has met on its way to one key.
@@ -19,6 +20,20 @@ pub(crate) struct Obstacles {
     pub(super) served_at: Option<Timestamp>,
 }
 
+/// What a call has seen on the way to all its keys. It may have a caller for each of them.
+#[derive(Default)]
+pub(crate) struct CallHistory {
+    /// The `wait` of the whole call.
+    pub(super) wait: Duration,
+    /// How long the call has spent in the queues of keys that it then got.
+    pub(super) queued: Duration,
+    longest: Duration,
+    /// The key for which the call has queued longest.
+    pub(super) hot_key: Option<Arc<str>>,
+    /// The holder that the last try has found for the key that the call now waits for.
+    pub(crate) holder_at_last_try: Option<Arc<str>>,
+}
+
 impl Obstacles {
     pub(super) fn add_leftover(&mut self, owner: &Arc<str>) {
         if self.leftovers.len() == MOST_LEFTOVERS {
@@ -31,21 +46,18 @@ impl Obstacles {
     pub(super) fn is_leftover(&self, owner: &Arc<str>) -> bool {
         self.leftovers.contains(owner)
     }
+}
 
-    /// Takes the holder out of the `report` of a waiter that has only been behind a leftover.
-    pub(super) fn correct(
-        &self,
-        report: &mut ContentionReport,
-        client: &ClientState,
-        table: &LockTable,
-    ) {
-        let is_leftover = |owner: &Arc<str>| {
-            self.is_leftover(owner)
-                || ends_with_own_hold(client, owner)
-                || table.releases.gives_up(owner)
-        };
-        if !self.has_rival && !report.is_held && report.owner.as_ref().is_some_and(is_leftover) {
-            (report.owner, report.expected_end) = (None, None);
+impl CallHistory {
+    pub(crate) fn new(wait: Duration) -> Self {
+        Self { wait, ..Self::default() }
+    }
+
+    pub(crate) fn add_queueing(&mut self, key: &Arc<str>, time: Duration) {
+        self.queued += time;
+        if time > self.longest {
+            self.longest = time;
+            self.hot_key = Some(Arc::clone(key));
         }
     }
 }

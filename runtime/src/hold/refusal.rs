@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
+use super::obstacles::{CallHistory, Obstacles};
 use crate::backend::{Cause, DriverHome, StoreError, StoreErrorKind};
 use crate::error::{LockError, LockErrorKind};
 use crate::options::LockKind;
@@ -34,29 +35,151 @@ pub(crate) enum Refusal {
     },
 }
 
+/// What has kept the lock from a call, as decided by [`Refusal::verdict`].
+#[derive(Clone, Debug)]
+pub(crate) enum Verdict {
+    /// Other callers hold the lock, or fill its queue.
+    Busy,
+    /// The wait got no answer, but the try before it had found this holder.
+    BusyAtLastTry(Arc<str>),
+    /// The wait got no answer, because the call had spent its time in the queue of this key.
+    BusyForMostOfWait(Arc<str>),
+    /// Neither other callers nor a failure of the store are known to be the cause.
+    NotBusy,
+    /// The key's server is unavailable.
+    Outage(StoreError),
+    /// The server is available, but a request has failed.
+    RequestFailed(StoreError),
+}
+
 impl Refusal {
     /// Whether a grant arrived too late to be used. A retry may succeed.
     pub(crate) fn is_late_grant(&self) -> bool {
         matches!(self, Self::GrantGone | Self::TooSlow { .. })
     }
 
-    /// The error for a call on `key` that `wanted` this kind of lock, and began its `wait` at
-    /// `begun_at`.
+    /// Decides whether the call is *busy*: whether it has failed only because of other callers.
+    ///
+    /// Programs skip their work if a call is busy ([`LockError::is_busy`]), so a problem of the store
+    /// must never count as busy. Only `Held`, `QueueFull` and `TimedOut` can be busy. For these
+    /// refusals, the first case that applies decides:
+    ///
+    /// 1. The key's server is unavailable: not busy. That includes a full queue, because waiters
+    ///    pile up during an outage too.
+    /// 2. The queue is full, or another holder is known: busy. An owner that this client has
+    ///    abandoned is not another holder, since nobody works under it. If a waiter has seen only
+    ///    such an owner, that owner is removed from `report`.
+    /// 3. No holder is known, and a request for this key has failed: not busy.
+    /// 4. A try-lock was turned away because other callers of this process came first: busy.
+    /// 5. `wait` ended before the store answered, but the call had spent more than half of it in
+    ///    queues: busy. A call that gets a hot key at the last moment has no time left for its
+    ///    fencing token or its other keys, which is not the store's fault.
+    /// 6. `wait` ended before the store answered, but the try before it had found a holder: busy.
+    /// 7. `wait` ended before the store answered, and nothing points to other callers: not busy.
+    ///
+    /// Locks the table.
+    pub(crate) fn verdict(
+        &self,
+        client: &ClientState,
+        key: &str,
+        report: &mut ContentionReport,
+        met: &Obstacles,
+        call: &CallHistory,
+    ) -> Verdict {
+        let is_abandoned = |owner: &Arc<str>| {
+            met.is_leftover(owner)
+                || ends_with_own_hold(client, owner)
+                || client.table().releases.gives_up(owner)
+        };
+        if matches!(self, Self::TimedOut)
+            && !met.has_rival
+            && !report.is_held
+            && report.owner.as_ref().is_some_and(is_abandoned)
+        {
+            report.owner = None;
+            report.expected_end = None;
+        }
+        if let Some(cause) = self.outage(client, key, report) {
+            return Verdict::Outage(cause);
+        }
+        // A connection that broke while another answers is no error of the store.
+        let failure =
+            report.trouble.as_ref().filter(|it| it.cause != Cause::Connection || it.is_unsent);
+        let hot_key = call.hot_key.as_ref().filter(|_| call.queued > call.wait / 2);
+        match (self, failure) {
+            (Self::Held(None) | Self::TimedOut, _) if report.owner.is_some() => Verdict::Busy,
+            (Self::Held(None) | Self::TimedOut, Some(error)) | (Self::Store(error), _) => {
+                Verdict::RequestFailed(error.clone())
+            }
+            (Self::Held(_) | Self::QueueFull, _) => Verdict::Busy,
+            (Self::TimedOut, None) => match (hot_key, &call.holder_at_last_try) {
+                (Some(key), _) => Verdict::BusyForMostOfWait(Arc::clone(key)),
+                (None, Some(holder)) => Verdict::BusyAtLastTry(Arc::clone(holder)),
+                (None, None) => Verdict::NotBusy,
+            },
+            (Self::GrantGone | Self::NoRuntime | Self::ShutDown | Self::TooSlow { .. }, _) => {
+                Verdict::NotBusy
+            }
+        }
+    }
+
+    /// Puts the `verdict` into words, for a call on `key` that `wanted` this kind of lock.
     pub(crate) fn error(
         self,
+        verdict: Verdict,
         client: &ClientState,
         key: &Arc<str>,
         wanted: LockKind,
-        begun_at: Timestamp,
         report: &ContentionReport,
     ) -> LockError {
-        let error = match self.outage(client, key, report) {
-            // Waiters fill the queue in an outage too, which says nothing about the lock.
-            Some(cause) if matches!(self, Self::QueueFull) => queue_full().with_source(cause),
-            Some(cause) => store(cause).in_outage().with_owner(live_holder(client, report)),
-            None => self.explain(client, wanted, report),
+        // For `BusyAtLastTry`, `Caller::fail` marks the error as busy after it has recorded it.
+        let is_busy = matches!(verdict, Verdict::Busy);
+        let error = match (self, verdict) {
+            (Self::QueueFull, Verdict::Outage(cause)) => queue_full().with_source(cause),
+            (_, Verdict::Outage(cause)) => {
+                store(cause).in_outage().with_owner(live_holder(client, report))
+            }
+            (_, Verdict::RequestFailed(error)) | (Self::Store(error), _) => store(error),
+            (_, Verdict::BusyForMostOfWait(hot_key)) => {
+                let text = "lock not obtained in time: it was busy for most of `wait`, so retry or \
+                            raise that";
+                return LockError::new(LockErrorKind::Timeout, text).busy().with_key(&hot_key);
+            }
+            (Self::Held(owner), _) => {
+                let owner = owner.or_else(|| report.owner.clone());
+                held_by_another("lock is held", client, owner, wanted, report)
+            }
+            (Self::QueueFull, _) => queue_full(),
+            (Self::TimedOut, Verdict::Busy) => {
+                let text = "lock not obtained in time: it is busy, so retry or raise `wait`";
+                let error = held_by_another(text, client, report.owner.clone(), wanted, report);
+                match report.trouble.clone() {
+                    Some(trouble) => error.with_source(trouble),
+                    None => error,
+                }
+            }
+            (Self::TimedOut, _) => unanswered(),
+            (Self::NoRuntime, _) => LockError::new(
+                LockErrorKind::Config,
+                "locks need a tokio runtime with time and I/O enabled: call this from one",
+            ),
+            (Self::ShutDown, _) => {
+                LockError::new(LockErrorKind::ShutDown, "the lock client was shut down")
+            }
+            (Self::GrantGone, _) => {
+                let text = "the lock was granted, but was gone before it could be confirmed";
+                store(StoreError::transient(text))
+            }
+            (Self::TooSlow { lease }, _) => LockError::new(
+                LockErrorKind::Backend,
+                format!(
+                    "lease too short for this round trip: half of {lease:?} was over when the \
+                     grant arrived, so it was given back; use a longer lease"
+                ),
+            ),
         };
-        error.with_key(key).with_waited(client.now().since(begun_at))
+        let error = error.with_key(key);
+        if is_busy { error.busy() } else { error }
     }
 
     /// Why the store is unavailable, if that is what has kept the lock from this call.
@@ -73,57 +196,6 @@ impl Refusal {
             _ => return None,
         };
         client.outages.behind(key, last_failure)
-    }
-
-    /// The error while the store is available.
-    fn explain(
-        self,
-        client: &ClientState,
-        wanted: LockKind,
-        report: &ContentionReport,
-    ) -> LockError {
-        // A connection that broke while another answers is no error of the store.
-        let trouble =
-            report.trouble.as_ref().filter(|it| it.cause != Cause::Connection || it.is_unsent);
-        match self {
-            Self::Held(owner) => match (owner.or_else(|| report.owner.clone()), trouble) {
-                // No holder is known, so report the store error that the local waiters ran into.
-                (None, Some(trouble)) => store(trouble.clone()),
-                (owner, _) => held_by_another("lock is held", client, owner, wanted, report),
-            },
-            Self::NoRuntime => LockError::new(
-                LockErrorKind::Config,
-                "locks need a tokio runtime with time and I/O enabled: call this from one",
-            ),
-            Self::QueueFull => queue_full().busy(),
-            Self::ShutDown => {
-                LockError::new(LockErrorKind::ShutDown, "the lock client was shut down")
-            }
-            Self::Store(error) => store(error),
-            Self::TimedOut => match (report.owner.clone(), trouble.cloned()) {
-                (None, None) => unanswered(),
-                (None, Some(trouble)) => store(trouble),
-                (owner, _) => {
-                    let text = "lock not obtained in time: it is busy, so retry or raise `wait`";
-                    let error = held_by_another(text, client, owner, wanted, report);
-                    match report.trouble.clone() {
-                        Some(trouble) => error.with_source(trouble),
-                        None => error,
-                    }
-                }
-            },
-            Self::GrantGone => {
-                let text = "the lock was granted, but was gone before it could be confirmed";
-                store(StoreError::transient(text))
-            }
-            Self::TooSlow { lease } => LockError::new(
-                LockErrorKind::Backend,
-                format!(
-                    "lease too short for this round trip: half of {lease:?} was over when the \
-                     grant arrived, so it was given back; use a longer lease"
-                ),
-            ),
-        }
     }
 }
 
@@ -197,7 +269,7 @@ fn live_holder(client: &ClientState, report: &ContentionReport) -> Option<Arc<st
 }
 
 /// Whether `owner` is of this client, and has no use for the key unless a call holds it.
-pub(super) fn ends_with_own_hold(client: &ClientState, owner: &str) -> bool {
+fn ends_with_own_hold(client: &ClientState, owner: &str) -> bool {
     OwnerId::of(owner).map(OwnerId::client) == Some(client.instance.client())
         && !outlasts_its_hold(owner)
 }
@@ -252,7 +324,7 @@ fn held_by_another(
              callers each has: spread the calls evenly, or lengthen the turns with local_handoff"
         ),
     };
-    let error = LockError::new(LockErrorKind::Timeout, format!("{text}{hint}{ahead}")).busy();
+    let error = LockError::new(LockErrorKind::Timeout, format!("{text}{hint}{ahead}"));
     error.with_owner(owner).with_retry_after(retry_after).with_queue_time(queue_time)
 }
 

@@ -24,7 +24,6 @@ use crate::observe::name::Name;
 use crate::observe::telemetry;
 use crate::options::{Capacity, Settings};
 use crate::protocol::hold::Granted;
-use crate::protocol::waiters::ContentionReport;
 use crate::scope::{accepted, warn_if_cut_short};
 use crate::state::ClientState;
 use crate::util::clock::Timestamp;
@@ -99,9 +98,12 @@ impl LockClient {
                 }
                 Err(Refusal::Held(owner)) => Err(too_late(owner).with_key(key)),
                 Err(refusal) => {
-                    let report = ContentionReport::default();
-                    Err(refusal.error(client, key, *kind, begun_at, &report))
-                        .inspect_err(warn_if_cut_short)
+                    // An `attach` does not queue, so it knows of no other callers.
+                    let (mut report, met, call) = Default::default();
+                    let verdict = refusal.verdict(client, key, &mut report, &met, &call);
+                    let error = refusal.error(verdict, client, key, *kind, &report);
+                    warn_if_cut_short(&error);
+                    Err(error.with_waited(client.now().since(begun_at)))
                 }
             }
         }
