@@ -18,6 +18,7 @@ use super::direct_try::DirectTry;
 use super::obstacles::{CallHistory, Obstacles};
 use super::pending_grant::PendingGrant;
 use super::refusal::{Refusal, Verdict, check_running, within};
+use super::wait_mode::WaitMode;
 use super::{Grant, Hold};
 use crate::backend::{Channel, Expiry, Lock, StoreErrorKind};
 use crate::error::{LockError, LockErrorKind};
@@ -43,8 +44,7 @@ pub(crate) struct Caller {
     name: Name,
     settings: Settings,
     begun_at: Timestamp,
-    /// When `wait` ends. `None` for a single try, which the store's own time-outs bound.
-    until: Option<Timestamp>,
+    mode: WaitMode,
     /// Whether its call has to get further keys within that time.
     pub(crate) lacks_other_keys: bool,
     place: QueuePlace,
@@ -80,14 +80,13 @@ impl Caller {
         settings: Settings,
     ) -> Self {
         let begun_at = client.now();
-        let until = (!settings.wait().is_zero()).then(|| begun_at + settings.wait());
         Self {
             client,
             key,
             name,
             settings,
             begun_at,
-            until,
+            mode: WaitMode::new(&settings, begun_at),
             lacks_other_keys: false,
             place: QueuePlace::None,
             late_grant: None,
@@ -148,7 +147,7 @@ impl Caller {
 
     /// Instead of [`acquire`](Self::acquire): one try, whose failure is neither explained nor counted.
     pub(crate) async fn try_once(&mut self) -> Result<Arc<Hold>, Refusal> {
-        self.until = None;
+        self.mode = WaitMode::FurtherKey { then_queues: self.mode.queues() };
         self.attempt(self.begun_at).await
     }
 
@@ -171,7 +170,7 @@ impl Caller {
         }
         // The timeout is a temporary, so that it does not live across the next await and take space
         // in every waiter.
-        let left = self.until.map_or(Duration::ZERO, |until| until.since(now));
+        let left = self.mode.until().map_or(Duration::ZERO, |until| until.since(now));
         let offered = timeout(left, poll_fn(|cx| self.poll_queue(cx.waker()))).await;
         let confirmed = match offered.map_err(|_| Refusal::TimedOut)?? {
             Offered::Hold(hold) => return Ok(Arc::new(hold)),
@@ -186,8 +185,8 @@ impl Caller {
         ticket: Ticket,
         now: Timestamp,
     ) -> Result<Option<Arc<Hold>>, Refusal> {
-        let Self { client, key, settings, until, .. } = self;
-        let mut direct = DirectTry::new(client, key, settings, *until, now);
+        let Self { client, key, settings, mode, .. } = self;
+        let mut direct = DirectTry::new(client, key, settings, *mode, now);
         let confirmed = match direct.run(&mut self.met).await {
             Ok(pending) => {
                 // From here on, the grant cleans up in the store and in the queue.
@@ -204,8 +203,9 @@ impl Caller {
                 let DirectTry { lock, failed_on, .. } = direct;
                 return self.queue_up(ticket, lock, refusal, failed_on).map(|()| None);
             }
-            // The caller would wait, but `max_waiters` is zero.
-            Err(Refusal::Held(_)) if until.is_some() => return Err(Refusal::QueueFull),
+            Err(Refusal::Held(_)) if matches!(mode, WaitMode::NoQueue { .. }) => {
+                return Err(Refusal::QueueFull);
+            }
             Err(refusal) => return Err(refusal),
         };
         confirmed.await.map(Some)
@@ -214,9 +214,8 @@ impl Caller {
     /// Whether a call tries again after a failure that the queue does not retry for it.
     fn may_retry(&self, refusal: &Refusal) -> bool {
         // A waiter gets here if its request for a token, or to renew a stale grant, has failed.
-        let is_waiter = self.until.is_some() && self.settings.max_waiters > 0;
         let is_in_time =
-            is_waiter || self.client.now() < self.begun_at + self.settings.retry_errors();
+            self.mode.queues() || self.client.now() < self.begun_at + self.settings.retry_errors();
         is_in_time
             && match refusal {
                 Refusal::Store(error) => error.kind == StoreErrorKind::Unavailable,
@@ -263,7 +262,7 @@ impl Caller {
     }
 
     fn wait_settings(&self, table: &mut LockTable, now: Timestamp) -> WaitSettings {
-        let Self { settings, until, .. } = self;
+        let (settings, until) = (&self.settings, self.mode.until());
         let (kind, lease) = (settings.capacity.kind(), settings.first_lease());
         let asks_again = settings.fencing || self.lacks_other_keys;
         let mut need = until.filter(|_| asks_again).map_or(Need::NOTHING, Need::of_requests);
@@ -271,7 +270,7 @@ impl Caller {
             let name = table.stats.id(&self.name);
             need = need.and_body(self.begun_at + deadline, table.stats.get_mut(name).mean_hold());
         }
-        WaitSettings { now, kind, lease, until: *until, need, max_waiters: settings.max_waiters }
+        WaitSettings { now, kind, lease, until, need, max_waiters: settings.max_waiters }
     }
 
     /// How long the caller was behind rivals, if its turn has come.
@@ -281,7 +280,7 @@ impl Caller {
 
     /// The time left of `wait`. `None` for a single try.
     fn left(&self) -> Option<Duration> {
-        self.until.map(|until| until.since(self.client.now()))
+        self.mode.until().map(|until| until.since(self.client.now()))
     }
 
     /// Turns a refusal of [`acquire`](Self::acquire) into the call's error, and records the failure.
@@ -338,7 +337,7 @@ impl Caller {
 
     /// Counts this caller if it was ready to wait for the busy `key`, and logs a summary if one is due.
     fn note_overload(&self, key: &str, why: Unserved) {
-        if self.settings.expects_a_holder() || self.settings.max_waiters == 0 {
+        if !self.mode.queues() || self.settings.is_election {
             return;
         }
         let mut table = self.client.table();

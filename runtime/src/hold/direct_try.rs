@@ -11,6 +11,7 @@ use tokio::time::sleep;
 use super::obstacles::Obstacles;
 use super::pending_grant::PendingGrant;
 use super::refusal::{Refusal, within};
+use super::wait_mode::WaitMode;
 use super::{Grant, slot};
 use crate::backend::slots::{Slot, Slots};
 use crate::backend::{Acquired, Channel, Issued, Lock, StoreError, StoreErrorKind};
@@ -27,8 +28,7 @@ use crate::util::{instance, task};
 pub(super) struct DirectTry<'a> {
     client: &'a Arc<ClientState>,
     settings: &'a Settings,
-    /// When the caller's `wait` ends, if it has one.
-    until: Option<Timestamp>,
+    mode: WaitMode,
     /// When the request is sent, or a little earlier: the lease is counted from here.
     sent_at: Timestamp,
     pub(super) lock: Lock,
@@ -50,7 +50,7 @@ impl<'a> DirectTry<'a> {
         client: &'a Arc<ClientState>,
         key: &Arc<str>,
         settings: &'a Settings,
-        until: Option<Timestamp>,
+        mode: WaitMode,
         now: Timestamp,
     ) -> Self {
         let kind = settings.capacity.kind();
@@ -60,7 +60,7 @@ impl<'a> DirectTry<'a> {
             owner = marked(&owner, Mark::MinHold);
         }
         let lock = Lock { key: Arc::clone(key), owner, kind };
-        Self { client, settings, until, sent_at: now, lock, failed_on: None }
+        Self { client, settings, mode, sent_at: now, lock, failed_on: None }
     }
 
     /// Sends the request. A free lock needs no more than that; the rest is for refusals that may
@@ -112,12 +112,11 @@ impl<'a> DirectTry<'a> {
                 }
                 refusal => return Err(refusal),
             };
-            if self.may_wait() {
+            if self.mode.queues() {
                 return Err(Refusal::Held(None));
             }
             // A call with several keys follows a miss with a wait, and may give up others for that.
-            let is_followed = self.until.is_none() && !self.settings.wait().is_zero();
-            if retries == RETRIES || is_followed {
+            if retries == RETRIES || matches!(self.mode, WaitMode::FurtherKey { .. }) {
                 let text = format!("nobody holds the lock, but {reason}; try again");
                 return Err(StoreError::transient(text).into());
             }
@@ -131,8 +130,7 @@ impl<'a> DirectTry<'a> {
 
     /// Goes on under a new owner.
     fn start_over(&mut self) {
-        *self =
-            Self::new(self.client, &self.lock.key, self.settings, self.until, self.client.now());
+        *self = Self::new(self.client, &self.lock.key, self.settings, self.mode, self.client.now());
     }
 
     /// Waits for the release of `holder`, if that is on its way. Returns whether the lock may have
@@ -163,7 +161,7 @@ impl<'a> DirectTry<'a> {
 
     /// Whether the caller becomes a waiter after this refusal, with the same owner.
     pub(super) fn is_worth_waiting(&self, refusal: &Refusal) -> bool {
-        self.may_wait()
+        self.mode.queues()
             && match refusal {
                 Refusal::Held(_) => true,
                 Refusal::Store(error) => error.kind == StoreErrorKind::Unavailable,
@@ -190,8 +188,10 @@ impl<'a> DirectTry<'a> {
             PendingGrant::of_try(client, Grant { lock: lock.clone(), granted, token })
         };
         let mut unanswered = Unanswered { client, lock, lease, channel: Some(&channel) };
-        // Unlike `may_wait`, this covers the tries of a call with several keys.
-        let waits = !self.settings.wait().is_zero() && self.settings.max_waiters > 0;
+        let waits = matches!(
+            self.mode,
+            WaitMode::Queue { .. } | WaitMode::FurtherKey { then_queues: true }
+        );
         let outcome = if self.settings.fencing {
             let request = if waits {
                 channel.issue_token_before_wait(lock, lease)
@@ -228,7 +228,7 @@ impl<'a> DirectTry<'a> {
             self.failed_on = Some(Arc::clone(&channel));
             let must_release = match error.kind {
                 // A waiter reuses this owner, so no release may be sent for it.
-                StoreErrorKind::Unavailable => !self.may_wait(),
+                StoreErrorKind::Unavailable => !self.mode.queues(),
                 // A store that refused has done nothing. But with `fencing` the lock may have been
                 // taken before the token was refused.
                 StoreErrorKind::Foreign | StoreErrorKind::Permanent => self.settings.fencing,
@@ -274,7 +274,7 @@ impl<'a> DirectTry<'a> {
         slots: &Slots,
     ) -> Result<Slot, Refusal> {
         let (key, left) = (&self.lock.key, self.left());
-        let taken = slot::wait(self.client, channel, slots, key, self.settings, left).await;
+        let taken = slot::wait(self.client, channel, slots, key, self.mode, left).await;
         self.sent_at = self.client.now();
         if matches!(taken, Err(Refusal::Store(_))) {
             self.failed_on = Some(Arc::clone(channel));
@@ -287,7 +287,7 @@ impl<'a> DirectTry<'a> {
     /// lock has several holders or belongs to another program. Fails if the key is no lock at all.
     async fn identify(&self, value: Arc<str>) -> Result<Arc<str>, Refusal> {
         // A waiter learns the same from `contend`.
-        if self.may_wait() || instance::is_owner(&value) {
+        if self.mode.queues() || instance::is_owner(&value) {
             return Ok(value);
         }
         let Some(channel) = self.client.backend.channel() else { return Ok(value) };
@@ -299,12 +299,8 @@ impl<'a> DirectTry<'a> {
         }
     }
 
-    fn may_wait(&self) -> bool {
-        self.until.is_some() && self.settings.max_waiters > 0
-    }
-
     fn left(&self) -> Option<Duration> {
-        self.until.map(|until| until.since(self.client.now()))
+        self.mode.until().map(|until| until.since(self.client.now()))
     }
 }
 

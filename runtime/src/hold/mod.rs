@@ -25,6 +25,7 @@ pub(crate) mod obstacles;
 mod pending_grant;
 pub(crate) mod refusal;
 mod slot;
+mod wait_mode;
 
 /// A hold. Its drop releases the lock.
 #[derive(Debug)]

@@ -7,10 +7,10 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::refusal::{Refusal, within};
+use super::wait_mode::WaitMode;
 use crate::backend::slots::{Slot, Slots, Turn};
 use crate::backend::{Channel, StoreError};
 use crate::observe::telemetry;
-use crate::options::Settings;
 use crate::state::ClientState;
 
 /// Waits for a slot for the time that is `left`. After a refusal there is nothing to release.
@@ -19,14 +19,13 @@ pub(super) async fn wait(
     channel: &Arc<dyn Channel>,
     slots: &Slots,
     key: &Arc<str>,
-    settings: &Settings,
+    mode: WaitMode,
     left: Option<Duration>,
 ) -> Result<Slot, Refusal> {
     let turn = match left {
         Some(left) => Turn::Within(left),
-        None if settings.wait().is_zero() => Turn::Unlimited,
-        // A call that may wait makes single tries only for its further keys.
-        None => Turn::First,
+        None if matches!(mode, WaitMode::FurtherKey { .. }) => Turn::First,
+        None => Turn::Unlimited,
     };
     let since = Instant::now();
     let (probed, key) = (Arc::clone(channel), Arc::clone(key));
