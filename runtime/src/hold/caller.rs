@@ -185,9 +185,9 @@ impl Caller {
         ticket: Ticket,
         now: Timestamp,
     ) -> Result<Option<Arc<Hold>>, Refusal> {
-        let Self { client, key, settings, mode, .. } = self;
-        let mut direct = DirectTry::new(client, key, settings, *mode, now);
-        let confirmed = match direct.run(&mut self.met).await {
+        let Self { client, key, settings, mode, met, .. } = self;
+        let mut direct = DirectTry::new(client, key, settings, *mode, met, now);
+        let confirmed = match direct.run().await {
             Ok(pending) => {
                 // From here on, the grant cleans up in the store and in the queue.
                 self.place = QueuePlace::None;
@@ -195,8 +195,9 @@ impl Caller {
                 if pending.is_ready(settings, now) {
                     return pending.begin(&self.settings, self.call(), now).map(Some);
                 }
-                // Only a caller that has had to give this grant back reads that.
-                self.met.add_leftover(&direct.lock.owner);
+                // If the confirmation fails, the grant is released in the background and the caller
+                // tries again. That try may overtake the release, and find this owner in the store.
+                direct.remember_owner();
                 Box::pin(self.confirm(pending))
             }
             Err(refusal) if direct.is_worth_waiting(&refusal) => {

@@ -29,11 +29,17 @@ pub(super) struct DirectTry<'a> {
     client: &'a Arc<ClientState>,
     settings: &'a Settings,
     mode: WaitMode,
+    /// The caller's record, which outlasts this try.
+    met: &'a mut Obstacles,
     /// When the request is sent, or a little earlier: the lease is counted from here.
     sent_at: Timestamp,
     pub(super) lock: Lock,
     /// The channel on which the last request failed.
     pub(super) failed_on: Option<Arc<dyn Channel>>,
+    /// Whether [`send_on_open_channel`](Self::send_on_open_channel) still has its one retry.
+    may_reconnect: bool,
+    /// Whether [`send_after_own_release`](Self::send_after_own_release) still has its one retry.
+    may_await_release: bool,
 }
 
 /// Releases, on drop, the lock that an unanswered request may take.
@@ -51,94 +57,128 @@ impl<'a> DirectTry<'a> {
         key: &Arc<str>,
         settings: &'a Settings,
         mode: WaitMode,
+        met: &'a mut Obstacles,
         now: Timestamp,
     ) -> Self {
-        let kind = settings.capacity.kind();
-        let mut owner = client.instance.new_owner_of(kind.limit());
-        if kind.is_exclusive() && !settings.min_hold().is_zero() {
-            // Renewals within `min_hold` do not show in the store, and viewers must not miss them.
-            owner = marked(&owner, Mark::MinHold);
+        Self {
+            client,
+            settings,
+            mode,
+            met,
+            sent_at: now,
+            lock: new_lock(client, key, settings),
+            failed_on: None,
+            may_reconnect: true,
+            may_await_release: true,
         }
-        let lock = Lock { key: Arc::clone(key), owner, kind };
-        Self { client, settings, mode, sent_at: now, lock, failed_on: None }
     }
 
-    /// Sends the request. A free lock needs no more than that; the rest is for refusals that may
-    /// mislead: a caller that does not wait is told `Held` only if somebody else has the lock.
+    /// Asks the store for the lock. A free lock takes one request.
+    ///
+    /// The store may refuse a lock that nobody holds. A caller that queues leaves that to its
+    /// contender. Any other caller would wrongly be told that the lock is busy, so it retries up to
+    /// [`RETRIES`] times, and then gets an error that is not `Held`.
     ///
     /// If the future is dropped, whatever it may have taken is released in the background. Not so
     /// after a refusal that [is worth waiting](Self::is_worth_waiting): the caller must then pass
     /// `lock` to its queue before it awaits anything.
-    pub(super) async fn run(&mut self, met: &mut Obstacles) -> Result<PendingGrant, Refusal> {
-        let client = self.client;
-        let (mut may_reconnect, mut may_await_release, mut retries) = (true, true, 0);
+    pub(super) async fn run(&mut self) -> Result<PendingGrant, Refusal> {
+        let mut retries = 0;
         loop {
-            let refusal = match self.send().await {
-                Ok(pending) => return Ok(pending),
-                Err(refusal) => refusal,
-            };
-            if self.failed_on.is_some() {
-                met.add_leftover(&self.lock.owner);
-            }
-            // The connection may have closed long ago, while its runtime was not polled, or lead to
-            // a former primary. The store itself may be fine, so retry on a new connection.
-            if self.failed_on.as_ref().is_some_and(|channel| !channel.is_open())
-                && !self.is_worth_waiting(&refusal)
-                && mem::take(&mut may_reconnect)
-            {
-                self.start_over();
-                continue;
-            }
-            let reason = match refusal {
-                Refusal::Held(Some(value)) => {
-                    let holder = self.identify(value).await?;
-                    // Only once: a second holder of this client has had the lock during this call.
-                    if client.instance.made(&holder)
-                        && mem::take(&mut may_await_release)
-                        && self.await_release(&holder, met).await?
-                    {
-                        self.sent_at = client.now();
-                        continue;
-                    }
-                    if !met.is_leftover(&holder) {
-                        met.has_rival = true;
-                        return Err(Refusal::Held(Some(holder)));
-                    }
+            let reason = match self.send_after_own_release().await {
+                Err(Refusal::Held(Some(holder))) if !self.met.is_leftover(&holder) => {
+                    self.met.has_rival = true;
+                    return Err(Refusal::Held(Some(holder)));
+                }
+                Err(Refusal::Held(Some(_))) => {
                     "the store has yet to undo an earlier request of this client"
                 }
-                Refusal::Held(None) => "it was gone before its fencing token could be issued",
-                Refusal::Store(error) if error.is_split => {
+                Err(Refusal::Held(None)) => "it was gone before its fencing token could be issued",
+                Err(Refusal::Store(error)) if error.is_split => {
                     "those who asked for it have split the nodes of the quorum among them"
                 }
-                refusal => return Err(refusal),
+                outcome => return outcome,
             };
             if self.mode.queues() {
                 return Err(Refusal::Held(None));
             }
-            // A call with several keys follows a miss with a wait, and may give up others for that.
+            // A further key needs no retry here: its call asks for it again after any miss.
             if retries == RETRIES || matches!(self.mode, WaitMode::FurtherKey { .. }) {
                 let text = format!("nobody holds the lock, but {reason}; try again");
                 return Err(StoreError::transient(text).into());
             }
             // Nodes of a quorum may still have this owner.
-            met.add_leftover(&self.lock.owner);
+            self.remember_owner();
             Box::pin(self.pause(retries)).await?;
             retries += 1;
             self.start_over();
         }
     }
 
+    /// Remembers that the store may keep the current owner after this caller has abandoned it. A
+    /// later request that finds this owner then does not mistake it for another holder.
+    pub(super) fn remember_owner(&mut self) {
+        self.met.add_leftover(&self.lock.owner);
+    }
+
+    /// Sends the request, and sends it again if it has overtaken a release of this client.
+    ///
+    /// A release in the background may travel on another channel. Without the retry, a try-lock
+    /// right after a dropped guard could find the lock held by that guard. One retry is enough: if
+    /// it finds another owner of this client, that owner has really held the lock during this call.
+    async fn send_after_own_release(&mut self) -> Result<PendingGrant, Refusal> {
+        loop {
+            let value = match self.send_on_open_channel().await {
+                Err(Refusal::Held(Some(value))) => value,
+                outcome => return outcome,
+            };
+            let holder = self.identify(value).await?;
+            let may_be_free = self.client.instance.made(&holder)
+                && mem::take(&mut self.may_await_release)
+                && self.await_release(&holder).await?;
+            if !may_be_free {
+                return Err(Refusal::Held(Some(holder)));
+            }
+            self.sent_at = self.client.now();
+        }
+    }
+
+    /// Sends the request, and sends it again on a new connection if the channel turns out to be closed.
+    ///
+    /// The connection may have closed long ago, while its runtime was not polled, or may lead to a
+    /// former primary. The store itself may be fine. A caller that queues leaves the retry to its
+    /// contender.
+    async fn send_on_open_channel(&mut self) -> Result<PendingGrant, Refusal> {
+        loop {
+            let refusal = match self.send().await {
+                Ok(pending) => return Ok(pending),
+                Err(refusal) => refusal,
+            };
+            let Some(channel) = &self.failed_on else { return Err(refusal) };
+            let is_closed = !channel.is_open();
+            self.remember_owner();
+            let reconnects =
+                is_closed && !self.is_worth_waiting(&refusal) && mem::take(&mut self.may_reconnect);
+            if !reconnects {
+                return Err(refusal);
+            }
+            self.start_over();
+        }
+    }
+
     /// Goes on under a new owner.
     fn start_over(&mut self) {
-        *self = Self::new(self.client, &self.lock.key, self.settings, self.mode, self.client.now());
+        self.sent_at = self.client.now();
+        self.lock = new_lock(self.client, &self.lock.key, self.settings);
+        self.failed_on = None;
     }
 
     /// Waits for the release of `holder`, if that is on its way. Returns whether the lock may have
     /// become free since the request was sent.
-    async fn await_release(&self, holder: &Arc<str>, met: &mut Obstacles) -> Result<bool, Refusal> {
+    async fn await_release(&mut self, holder: &Arc<str>) -> Result<bool, Refusal> {
         let client = self.client;
         if client.table().releases.gives_up(holder) {
-            met.add_leftover(holder);
+            self.met.add_leftover(holder);
         }
         let progress = |table: &LockTable| table.releases.progress(holder, self.sent_at);
         if progress(&client.table()) == ReleaseProgress::None {
@@ -187,7 +227,8 @@ impl<'a> DirectTry<'a> {
             let granted = Granted::new(sent_at, lease);
             PendingGrant::of_try(client, Grant { lock: lock.clone(), granted, token })
         };
-        let mut unanswered = Unanswered { client, lock, lease, channel: Some(&channel) };
+        // If this future is dropped, or a `?` below ends it with `TimedOut`, this guard sends a release.
+        let unanswered = Unanswered { client, lock, lease, channel: Some(&channel) };
         let waits = matches!(
             self.mode,
             WaitMode::Queue { .. } | WaitMode::FurtherKey { then_queues: true }
@@ -226,20 +267,14 @@ impl<'a> DirectTry<'a> {
                 client.outages.record_failure(&lock.key, self.sent_at, error, !channel.is_open());
             within(self.left(), Box::pin(recorded)).await?;
             self.failed_on = Some(Arc::clone(&channel));
-            let must_release = match error.kind {
-                // A waiter reuses this owner, so no release may be sent for it.
-                StoreErrorKind::Unavailable => !self.mode.queues(),
-                // A store that refused has done nothing. But with `fencing` the lock may have been
-                // taken before the token was refused.
-                StoreErrorKind::Foreign | StoreErrorKind::Permanent => self.settings.fencing,
-            };
-            if must_release && !error.is_unsent {
+            if self.must_release_after(error) {
+                unanswered.release();
                 return outcome;
             }
         } else {
             client.outages.record(&lock.key, self.sent_at, None);
         }
-        unanswered.channel = None;
+        unanswered.disarm();
         match outcome {
             // The store got the request twice, and granted the first: the lock is ours, for an
             // unknown time.
@@ -248,6 +283,18 @@ impl<'a> DirectTry<'a> {
             }
             outcome => outcome,
         }
+    }
+
+    /// Whether a request that has failed with `error` may have taken a lock that nobody will use.
+    fn must_release_after(&self, error: &StoreError) -> bool {
+        !error.is_unsent
+            && match error.kind {
+                // A waiter reuses this owner, so no release may be sent for it.
+                StoreErrorKind::Unavailable => !self.mode.queues(),
+                // A store that refused has done nothing. But with `fencing` the lock may have been
+                // taken before the token was refused.
+                StoreErrorKind::Foreign | StoreErrorKind::Permanent => self.settings.fencing,
+            }
     }
 
     /// Opens the channel. If `wait` ends first, a task goes on, so that later calls learn of a failure.
@@ -304,6 +351,18 @@ impl<'a> DirectTry<'a> {
     }
 }
 
+impl Unanswered<'_> {
+    /// Sends the release now, in the background.
+    fn release(self) {
+        drop(self);
+    }
+
+    /// Sends no release: the lock was not taken, or a grant or a waiter takes care of it.
+    fn disarm(mut self) {
+        self.channel = None;
+    }
+}
+
 impl Drop for Unanswered<'_> {
     fn drop(&mut self) {
         if let Some(channel) = self.channel {
@@ -313,6 +372,17 @@ impl Drop for Unanswered<'_> {
             release::in_background(self.client, Release::new(self.lock.clone(), settled_by, until));
         }
     }
+}
+
+/// A lock of `key` under an owner that was never used before.
+fn new_lock(client: &ClientState, key: &Arc<str>, settings: &Settings) -> Lock {
+    let kind = settings.capacity.kind();
+    let mut owner = client.instance.new_owner_of(kind.limit());
+    if kind.is_exclusive() && !settings.min_hold().is_zero() {
+        // Renewals within `min_hold` do not show in the store, and viewers must not miss them.
+        owner = marked(&owner, Mark::MinHold);
+    }
+    Lock { key: Arc::clone(key), owner, kind }
 }
 
 /// How often a caller that does not wait asks again for a lock that nobody holds.
