@@ -27,14 +27,26 @@ pub(crate) mod refusal;
 mod slot;
 mod wait_mode;
 
-/// A hold. Its drop releases the lock.
+/// A lock that this process holds. Its drop releases the lock.
+///
+/// Giving up a hold has two steps. First the hold *ends*: it is no longer valid or renewed, and its
+/// lock may pass to a local waiter. Otherwise the lock is then *released* in the store. The drop does
+/// whatever is left of both steps, so each of these ways may be cancelled at any point:
+///
+/// * A call that waits for the store's reply uses [`leave`](Self::leave), and then
+///   [`release`](Self::release) if that is still needed.
+/// * A call that has chosen not to wait uses [`release_in_background`](Self::release_in_background).
+/// * A call that is dropped, or panics, leaves both steps to the drop.
+/// * `detach` gives the lock another owner instead of releasing it. It uses
+///   [`end_without_passing_on`](Self::end_without_passing_on), and then [`forget`](Self::forget).
 #[derive(Debug)]
 pub(crate) struct Hold {
     client: Arc<ClientState>,
     lease: Arc<Lease>,
     id: HoldId,
     granted: Granted,
-    stage: HoldStage,
+    /// `None` until [`end`](Self::end) is called.
+    ended: Option<Ended>,
     pending: PendingRelease,
     /// Whether a release that nobody waits for is always sent by the driver.
     is_left_to_driver: bool,
@@ -59,16 +71,14 @@ impl Grant {
     }
 }
 
-/// The progress of ending a hold.
+/// What has become of the lock of a hold that has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum HoldStage {
-    NotBegun,
-    /// The hold is no longer valid or renewed, and the lock must be released. If the hold had
-    /// already ended, contains how.
-    Begun(Option<HoldEnd>),
+enum Ended {
     /// Nothing is left to do: the lock was passed on to the next hold, which has the same owner, or
     /// the driver has its release.
-    Done,
+    PassedOn,
+    /// The lock must be released. If the hold was no longer valid when it ended, contains why.
+    Unreleased(Option<HoldEnd>),
 }
 
 /// The background release that dropping the hold must start.
@@ -85,12 +95,13 @@ enum PendingRelease {
     RepeatLogged,
 }
 
-/// The sender of the release, if the lock does not pass to a local waiter.
+/// Who may take over the lock of a hold that ends while it is valid.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum ReleaseBy {
-    Caller,
-    /// The driver, if `LockTable::postpone_release` accepts the release.
-    DriverIfPossible,
+enum PassTo {
+    Nobody,
+    Waiter,
+    /// If no waiter takes the lock, the driver may release it in a batch with others.
+    WaiterOrDriver,
 }
 
 impl Hold {
@@ -116,9 +127,16 @@ impl Hold {
         }
         let lease = Arc::new(Lease::new(lock, client.clock, now, &hold, token));
         let id = table.hold_begins(hold, Arc::clone(&lease), call, now);
-        let (client, pending) = (Arc::clone(client), PendingRelease::Release);
-        let (stage, unreported, is_left_to_driver) = (HoldStage::NotBegun, None, false);
-        Self { client, lease, id, granted, stage, pending, is_left_to_driver, unreported }
+        Self {
+            client: Arc::clone(client),
+            lease,
+            id,
+            granted,
+            ended: None,
+            pending: PendingRelease::Release,
+            is_left_to_driver: false,
+            unreported: None,
+        }
     }
 
     pub(crate) fn client(&self) -> &Arc<ClientState> {
@@ -143,14 +161,12 @@ impl Hold {
     /// nothing to send: the lock passed to a local waiter, or was already lost. `None` if the lock
     /// must still be released.
     pub(crate) fn leave(&mut self) -> Option<Result<(), LockError>> {
-        match self.end() {
-            HoldStage::Done => Some(Ok(())),
+        match self.end(PassTo::Waiter) {
+            Ended::PassedOn => Some(Ok(())),
             // After a shutdown the lock is still ours in the store, so release it as usual.
-            HoldStage::NotBegun | HoldStage::Begun(None | Some(HoldEnd::Lost(Loss::ShutDown))) => {
-                None
-            }
+            Ended::Unreleased(None | Some(HoldEnd::Lost(Loss::ShutDown))) => None,
             // The loss is already logged. The drop releases anything left in the store.
-            HoldStage::Begun(Some(ended)) => Some(Err(ended.error(&self.lease, true))),
+            Ended::Unreleased(Some(ended)) => Some(Err(ended.error(&self.lease, true))),
         }
     }
 
@@ -169,7 +185,7 @@ impl Hold {
         let reply = self.send_release().await;
         let is_settled = reply.is_ok() && is_certain;
         self.pending = if is_settled { PendingRelease::None } else { PendingRelease::RepeatLogged };
-        let ended = if let HoldStage::Begun(ended) = self.stage { ended } else { None };
+        let ended = if let Some(Ended::Unreleased(ended)) = self.ended { ended } else { None };
         // A loss that is known already is not reported again.
         let logs = if ended.is_some() {
             Logs::Failure
@@ -189,24 +205,13 @@ impl Hold {
     /// Releases the lock without waiting for the reply. The driver sends the release shortly,
     /// unless other processes may be waiting or the driver is not connected: then it is sent now.
     pub(crate) fn release_in_background(mut self) {
-        let stage = self.end_with(ReleaseBy::DriverIfPossible);
-        if matches!(stage, HoldStage::NotBegun | HoldStage::Begun(None)) {
-            self.pending = PendingRelease::None;
-            self.send_in_background(release_of(&self.client, &self.lease, self.granted));
-        }
+        // If neither takes over the lock, the drop of `self` sends the release.
+        self.end(PassTo::WaiterOrDriver);
     }
 
-    /// Invalidates the hold and stops its renewals. If it had already ended, returns how.
+    /// Ends the hold and keeps its lock in the store. If the hold was no longer valid, returns why.
     pub(crate) fn end_without_passing_on(&mut self) -> Option<HoldEnd> {
-        let (lease, id) = (&self.lease, self.id);
-        let (ended, confirmed) = self.client.update(|table| {
-            let now = lease.now();
-            let ended = lease.over_at(now);
-            lease.release();
-            (ended, table.hold_ends(id, now))
-        });
-        self.note_end(HoldStage::Begun(ended), confirmed.map(|confirmed| confirmed.granted));
-        ended
+        if let Ended::Unreleased(ended) = self.end(PassTo::Nobody) { ended } else { None }
     }
 
     /// Drops an ended hold whose lock got another owner by a request of `sent_at`. A release is
@@ -216,39 +221,27 @@ impl Hold {
         self.pending = if is_certain { PendingRelease::None } else { PendingRelease::RepeatLogged };
     }
 
-    fn send_in_background(&self, release: Release) {
-        if self.is_left_to_driver {
-            release::leave_to_driver(&self.client, release);
-        } else {
-            release::in_background(&self.client, release);
-        }
-    }
-
     async fn send_release(&self) -> StoreResult<Released> {
         let channel = self.client.channel().await?;
         release::request(&self.client, &channel, self.lease.lock(), self.lease.stays_until()).await
     }
 
-    /// Invalidates the hold, stops its renewals, and passes the lock to a local waiter if possible.
-    fn end(&mut self) -> HoldStage {
-        self.end_with(ReleaseBy::Caller)
-    }
-
-    /// As [`end`](Self::end). If no waiter gets the valid lock, `release_by` applies.
+    /// Invalidates the hold, stops its renewals, and passes the lock on if possible. Only the first
+    /// call has an effect.
     ///
     /// Everything happens in one update of the table, so that two holds of one grant are never valid
     /// at the same time.
-    fn end_with(&mut self, release_by: ReleaseBy) -> HoldStage {
-        if self.stage != HoldStage::NotBegun {
-            return self.stage;
+    fn end(&mut self, pass_to: PassTo) -> Ended {
+        if let Some(ended) = self.ended {
+            return ended;
         }
         let (client, lease, id) = (&self.client, &self.lease, self.id);
         let postpone = |table: &mut LockTable, granted| {
-            release_by == ReleaseBy::DriverIfPossible
+            pass_to == PassTo::WaiterOrDriver
                 && client.driver_home == DriverHome::OwnThread
                 && table.postpone_release(release_of(client, lease, granted), client.now())
         };
-        let (stage, confirmed) = self.client.update(|table| {
+        let (ended, confirmed) = self.client.update(|table| {
             let now = lease.now();
             let ended = lease.over_at(now);
             lease.release();
@@ -260,60 +253,57 @@ impl Hold {
             let valid = confirmed
                 .filter(|it| ended.is_none() && it.is_sure && is_free && is_known(it.granted));
             if let Some(valid) = valid
+                && pass_to != PassTo::Nobody
                 && (table.waiters.pass_on(lease.lock(), valid.granted, now)
                     || postpone(table, valid.granted))
             {
                 table.hold_is_gone();
-                return (HoldStage::Done, confirmed);
+                return (Ended::PassedOn, confirmed);
             }
-            (HoldStage::Begun(ended), confirmed)
+            (Ended::Unreleased(ended), confirmed)
         });
-        self.note_end(stage, confirmed.map(|confirmed| confirmed.granted));
-        if matches!(stage, HoldStage::Done | HoldStage::Begun(None)) {
-            self.unreported = Some(HoldEnd::Released);
-        }
-        stage
-    }
-
-    /// Records the end of the hold. `granted` is `None` if the watchdog had ended it before.
-    fn note_end(&mut self, stage: HoldStage, granted: Option<Granted>) {
-        self.stage = stage;
-        let Some(granted) = granted else { return };
-        self.granted = granted;
-        if let HoldStage::Begun(lost @ Some(HoldEnd::Lost(_))) = stage {
-            // The watchdog had not noticed the loss, and will not log it.
-            self.unreported = lost;
-        }
-    }
-
-    /// Ends the hold, and leaves what remains of its release to the background.
-    fn clean_up(&mut self) {
-        let stage = self.end();
-        if stage == HoldStage::Done {
-            return;
-        }
-        if self.pending != PendingRelease::None {
-            let logs = match self.pending {
-                PendingRelease::Release if stage == HoldStage::Begun(None) => {
-                    Logs::FailureOrLoss(self.lease.deadline())
-                }
-                PendingRelease::Repeat => Logs::Failure,
-                // The loss, or the missing reply, is already logged.
-                _ => Logs::Nothing,
-            };
-            let release = release_of(&self.client, &self.lease, self.granted);
-            self.send_in_background(Release { logs, ..release });
-        }
-        self.client.update(|table| {
-            table.waiters.hold_ended(self.lease.lock());
-            table.hold_is_gone();
-        });
+        self.ended = Some(ended);
+        self.granted = confirmed.map_or(self.granted, |confirmed| confirmed.granted);
+        self.unreported = match ended {
+            // The watchdog logs the losses that it notices. It has missed this one if it still had
+            // the hold.
+            Ended::Unreleased(Some(lost @ HoldEnd::Lost(_))) => confirmed.map(|_| lost),
+            Ended::Unreleased(Some(HoldEnd::Released)) => None,
+            // A lock that gets another owner is not released.
+            _ if pass_to == PassTo::Nobody => None,
+            Ended::PassedOn | Ended::Unreleased(None) => Some(HoldEnd::Released),
+        };
+        ended
     }
 }
 
 impl Drop for Hold {
     fn drop(&mut self) {
-        self.clean_up();
+        if let Ended::Unreleased(ended) = self.end(PassTo::Waiter) {
+            let logs = match self.pending {
+                PendingRelease::None => None,
+                PendingRelease::Release if ended.is_none() => {
+                    Some(Logs::FailureOrLoss(self.lease.deadline()))
+                }
+                PendingRelease::Repeat => Some(Logs::Failure),
+                // The loss, or the missing reply, is already logged.
+                PendingRelease::Release | PendingRelease::RepeatLogged => Some(Logs::Nothing),
+            };
+            if let Some(logs) = logs {
+                let release =
+                    Release { logs, ..release_of(&self.client, &self.lease, self.granted) };
+                if self.is_left_to_driver {
+                    release::leave_to_driver(&self.client, release);
+                } else {
+                    release::in_background(&self.client, release);
+                }
+            }
+            // After the release was sent, so that it precedes the acquire of the next local caller.
+            self.client.update(|table| {
+                table.waiters.hold_ended(self.lease.lock());
+                table.hold_is_gone();
+            });
+        }
         // Last, because the subscriber may block.
         match self.unreported {
             Some(HoldEnd::Released) => telemetry::released(self.lease.lock()),
