@@ -29,6 +29,7 @@ use crate::scope;
 use crate::scope::frame::FrameRef;
 use crate::state::ClientState;
 use crate::util::clock::Timestamp;
+use crate::util::invariant::invariant;
 
 /// What the keys of one call share.
 pub(super) struct Gathering {
@@ -77,6 +78,11 @@ impl Gathering {
         let mut next = 0;
         let mut call = CallHistory::new(self.settings.wait());
         while next < keys.len() {
+            invariant!(
+                keys[next].taken.is_none()
+                    && keys[..next].last().is_none_or(|it| it.taken.is_some()),
+                "the call has exactly the keys before `next`"
+            );
             let awaited = next + if rounds > 0 { self.longest_queue(&keys[next..]) } else { 0 };
             if awaited > next {
                 // A cart that queues for a hot item must not block its other items.

@@ -32,6 +32,7 @@ use crate::protocol::waiters::{Admission, FailedTry, Need, Ticket, WaitSettings}
 use crate::state::{ClientState, LockTable, release};
 use crate::util::backoff::{self, Chance};
 use crate::util::clock::Timestamp;
+use crate::util::invariant::invariant;
 
 /// A caller and its place in the local queue. Its drop leaves the queue.
 ///
@@ -147,6 +148,7 @@ impl Caller {
 
     /// Instead of [`acquire`](Self::acquire): one try, whose failure is neither explained nor counted.
     pub(crate) async fn try_once(&mut self) -> Result<Arc<Hold>, Refusal> {
+        invariant!(self.mode != WaitMode::TryLock, "a try-lock takes its keys one by one");
         self.mode = WaitMode::FurtherKey { then_queues: self.mode.queues() };
         self.attempt(self.begun_at).await
     }
@@ -428,6 +430,7 @@ impl Caller {
                 return Poll::Pending;
             }
             QueuePlace::None | QueuePlace::Trying(_) => {
+                invariant!(false, "only a waiter polls the queue");
                 return Poll::Ready(Err(Refusal::TimedOut));
             }
         };
@@ -438,8 +441,8 @@ impl Caller {
             let now = client.now();
             let taken = ready!(table.waiters.poll(&self.key, ticket, now, waker));
             table.stats.waits_no_more(self.call());
-            // No need to check for shutdown, which refuses every waiter.
             let (lock, granted) = taken?;
+            invariant!(!table.is_shut_down(), "a shutdown refuses every waiter");
             served_at = self.met.has_rival.then_some(now);
             let grant = Grant { lock, granted, token: None };
             Poll::Ready(Ok(if grant.is_ready(settings, now) {

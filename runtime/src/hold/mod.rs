@@ -17,6 +17,7 @@ use crate::protocol::releases::{Logs, Release};
 use crate::state::watchdog::HoldId;
 use crate::state::{ClientState, LockTable, release};
 use crate::util::clock::Timestamp;
+use crate::util::invariant::invariant;
 
 pub(crate) mod caller;
 mod direct_try;
@@ -115,6 +116,7 @@ impl Hold {
         call: Call<'_>,
         now: Timestamp,
     ) -> Self {
+        invariant!(token.is_some() || !settings.fencing, "a fenced hold begins with its token");
         let mut hold = HoldState::new(granted, now, settings.max_hold());
         if !settings.min_hold().is_zero() {
             hold = hold.with_min_hold(settings.min_hold(), settings.lease(), now);
@@ -177,6 +179,10 @@ impl Hold {
     /// Awaits: the channel, the answer. If the hold is dropped at either, the release goes on in the
     /// background.
     pub(crate) async fn release(&mut self) -> Result<(), LockError> {
+        invariant!(
+            matches!(self.ended, Some(Ended::Unreleased(_))),
+            "a hold ends before its release"
+        );
         // Checked before sending: a release cannot undo an unanswered request that takes effect
         // after it. Usually there is no such request, and the first test avoids reading the clock.
         let is_certain =
@@ -246,6 +252,7 @@ impl Hold {
             let ended = lease.over_at(now);
             lease.release();
             let confirmed = table.hold_ends(id, now);
+            invariant!(confirmed.is_some() || ended.is_some(), "the watchdog has every valid hold");
             // The lock cannot be passed on before `min_hold` ends.
             let is_free = lease.stays_for().is_zero();
             // Nor may an unanswered renewal outlast what its next holder knows.

@@ -22,6 +22,7 @@ use super::hold::Granted;
 use crate::backend::{Contended, Lock, Renewal, Renewed, StoreError, StoreErrorKind, StoreResult};
 use crate::util::backoff::{self, Chance};
 use crate::util::clock::Timestamp;
+use crate::util::invariant::invariant;
 
 /// One process's contention for one key.
 #[derive(Clone, Debug, Hash)]
@@ -236,6 +237,10 @@ impl Contender {
             }
             Err(error) => self.unanswered(error, now, chance)?,
         }
+        invariant!(
+            self.next_step(true) != Timestamp::NEVER,
+            "a contender needs no message to go on"
+        );
         Ok(None)
     }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::mem;
 
 use crate::util::clock::Timestamp;
+use crate::util::invariant::invariant;
 
 /// Tracks which key is due next. The caller stores a [`Timestamp`] for each key, its slot, which
 /// `set` keeps up to date and uses to find the key's entry.
@@ -29,7 +30,8 @@ impl<K: Ord> Schedule<K> {
         if self.first.as_ref() == Some(&entry) {
             self.take_first();
         } else if entry.0 != Timestamp::NEVER {
-            self.later.remove(&entry);
+            let was_scheduled = self.later.remove(&entry);
+            invariant!(was_scheduled, "the caller knows when its key is due");
         }
         if at != Timestamp::NEVER {
             self.insert((at, entry.1));

@@ -12,6 +12,7 @@ use crate::protocol::releases::{Release, Releases};
 use crate::protocol::waiters::Waiters;
 use crate::util::backoff::Chance;
 use crate::util::clock::Timestamp;
+use crate::util::invariant::invariant;
 
 /// A client's waiters, holds and unfinished releases, and how its driver is doing.
 ///
@@ -155,6 +156,7 @@ impl LockTable {
 
     /// The last entry into a hold is gone, and its release is answered or in the background.
     pub(crate) fn hold_is_gone(&mut self) {
+        invariant!(self.holds > 0, "each hold is gone once");
         self.holds -= 1;
     }
 

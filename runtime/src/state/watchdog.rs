@@ -13,6 +13,7 @@ use crate::observe::by_name::HoldTag;
 use crate::protocol::hold::{HoldState, Loss, Step};
 use crate::protocol::schedule::Schedule;
 use crate::util::clock::Timestamp;
+use crate::util::invariant::invariant;
 use crate::util::random::{self, Map};
 
 /// Identifies a watched hold. Never reused: the reply to a renewal may arrive after its hold has
@@ -111,6 +112,7 @@ impl Watchdog {
     /// Tells `act` of all that is due at `now`.
     pub(super) fn step(&mut self, now: Timestamp, mut act: impl FnMut(Due<'_>)) {
         while let Some(id) = self.due.pop(now) {
+            invariant!(self.holds.contains_key(&id), "only a watched hold is scheduled");
             let Some(watched) = self.holds.get_mut(&id) else { continue };
             watched.due = Timestamp::NEVER;
             if watched.overlong_at <= now {
@@ -239,6 +241,8 @@ impl Watchdog {
 impl Watched {
     /// Schedules the next check of this hold in `due`.
     fn schedule(&mut self, id: HoldId, due: &mut Schedule<HoldId>) {
+        // The lease keeps the latest deadline it was given, so this fails if a deadline moves back.
+        invariant!(self.lease.deadline() == self.hold.deadline(), "a hold has one deadline");
         due.set(&mut self.due, id, self.hold.next_step().min(self.overlong_at));
     }
 }

@@ -4,6 +4,7 @@ pub(crate) mod attempt;
 pub(crate) mod backoff;
 pub(crate) mod clock;
 pub(crate) mod instance;
+pub(crate) mod invariant;
 #[cfg(feature = "tracing")]
 mod muted;
 pub(crate) mod mutex;

@@ -10,6 +10,7 @@ use crate::options::LockKind;
 use crate::protocol::contender::Contender;
 use crate::protocol::offer::ProcessTurn;
 use crate::util::clock::Timestamp;
+use crate::util::invariant::invariant;
 
 /// A key that some caller of this process tries, holds or awaits.
 #[derive(Clone, Debug, Hash)]
@@ -66,6 +67,10 @@ impl KeyState {
 
     /// Drops the contention if nothing of it is needed any more.
     pub(super) fn tidy(&mut self) {
+        invariant!(
+            self.is_held() || self.contention.as_ref().is_none_or(|it| it.other_holds.is_empty()),
+            "`hold` is set while the process has any hold"
+        );
         // Keep `last_seen` during a direct try, whose error may name that owner.
         self.contention.take_if(|contention| {
             contention.is_idle() && (self.trying == 0 || contention.last_seen.is_none())
@@ -82,6 +87,7 @@ impl KeyState {
     }
 
     pub(super) fn add_hold(&mut self, lock: &Lock, turn: ProcessTurn, now: Timestamp) {
+        invariant!(self.turn_of(&lock.owner).is_none(), "an owner has one hold at a time");
         let hold = (Arc::clone(&lock.owner), LocalHold { kind: lock.kind, turn, since: now });
         if let Some((owner, earlier)) = self.hold.replace(hold) {
             self.contention().other_holds.insert(owner, earlier);

@@ -19,6 +19,7 @@ use super::offer::{HandOff, Offer, ProcessTurn};
 use crate::backend::{Lock, StoreError};
 use crate::options::LockKind;
 use crate::util::clock::Timestamp;
+use crate::util::invariant::invariant;
 use crate::util::random::{self, Map};
 
 mod contention;
@@ -138,6 +139,7 @@ impl<E: Environment> Waiters<E> {
         settings: WaitSettings,
         failed: FailedTry,
     ) -> bool {
+        invariant!(self.is_tried(&lock.key), "a direct try ends once");
         let adopted = self.change(&lock.key, |state, context| {
             state.trying -= 1;
             let contention = state.contention();
@@ -190,6 +192,7 @@ impl<E: Environment> Waiters<E> {
 
     /// Records that a caller's direct try got `lock`.
     pub(crate) fn try_granted(&mut self, lock: &Lock, now: Timestamp) {
+        invariant!(self.is_tried(&lock.key), "a direct try ends once");
         self.change(&lock.key, |state, _| {
             state.end_try();
             state.add_hold(lock, ProcessTurn::begin(now), now);
@@ -198,6 +201,7 @@ impl<E: Environment> Waiters<E> {
 
     /// Records that a caller's direct try got no lock, and that the caller does not wait.
     pub(crate) fn try_failed(&mut self, key: &Arc<str>) {
+        invariant!(self.is_tried(key), "a direct try ends once");
         self.change(key, |state, _| state.end_try());
     }
 
@@ -216,7 +220,9 @@ impl<E: Environment> Waiters<E> {
         now: Timestamp,
         waker: &Waker,
     ) -> Poll<Result<(Lock, Granted), WaitError>> {
-        // A waiter stays in the queue from `enter` until `leave`, or until this returns `Ready`.
+        // A waiter stays in the queue from `enter` until `leave`, or until this returns `Ready`. If it
+        // were missing, the `else` branches below would leave its task asleep until its `wait` ends.
+        invariant!(self.is_queued(key, ticket), "a waiter is in the queue when it is polled");
         let Some(state) = self.keys.get_mut(key) else { return Poll::Pending };
         let Some(contention) = &mut state.contention else { return Poll::Pending };
         let context = &mut self.context;
@@ -238,8 +244,9 @@ impl<E: Environment> Waiters<E> {
             }
             WaiterState::Awake | WaiterState::PassedOver | WaiterState::Gone => {}
             WaiterState::Refused => {
-                // Refused waiters always find an error.
-                if let Some(error) = contention.waiters.error() {
+                let error = contention.waiters.error();
+                invariant!(error.is_some(), "the queue has an error for its refused waiters");
+                if let Some(error) = error {
                     self.leave(key, ticket);
                     return Poll::Ready(Err(error));
                 }
@@ -250,6 +257,7 @@ impl<E: Environment> Waiters<E> {
 
     /// Removes a waiter. A lock that was on offer to it goes to the next one.
     pub(crate) fn leave(&mut self, key: &Arc<str>, ticket: Ticket) {
+        invariant!(self.is_queued(key, ticket), "a waiter leaves the queue once");
         self.change(key, |state, context| {
             let Some(contention) = &mut state.contention else { return };
             let now = context.environment.now();
@@ -373,6 +381,15 @@ impl<E: Environment> Waiters<E> {
         self.context.wakers.take()
     }
 
+    fn is_queued(&mut self, key: &str, ticket: Ticket) -> bool {
+        let contention = self.keys.get_mut(key).and_then(|state| state.contention.as_mut());
+        contention.is_some_and(|contention| contention.waiter(ticket).is_some())
+    }
+
+    fn is_tried(&self, key: &str) -> bool {
+        self.keys.get(key).is_some_and(|state| state.trying > 0)
+    }
+
     /// Changes the state of a key, if it has one, and forgets the key if it is idle afterwards.
     fn change<R>(
         &mut self,
@@ -391,6 +408,7 @@ impl<E: Environment> Waiters<E> {
 
 impl WaitSettings {
     fn waiter(self, ticket: Ticket, waker: Option<Waker>) -> Waiter {
+        invariant!(self.until.is_some(), "only a caller with a `wait` becomes a waiter");
         let until = self.until.unwrap_or(self.now);
         let mut waiter = Waiter::new(ticket, self.kind, self.lease, self.now..until, waker);
         waiter.need = self.need;

@@ -18,6 +18,7 @@ use super::wakers::Wakers;
 use crate::backend::StoreError;
 use crate::options::LockKind;
 use crate::util::clock::{Timestamp, nanos};
+use crate::util::invariant::invariant;
 
 /// A caller's place in the order of this process: a lower one came earlier.
 pub(crate) type Ticket = u64;
@@ -112,6 +113,10 @@ impl WaiterQueue {
 
     /// Removes a caller. Its waker must be dropped outside of the mutex.
     pub(super) fn leave(&mut self, ticket: Ticket) -> Option<Waiter> {
+        invariant!(
+            self.first_awake == self.first_awake().map(|first| first.ticket),
+            "`first_awake` names the first waiter that is awake"
+        );
         let gap = self.get_mut(ticket)?;
         let waiter = Waiter { waker: gap.waker.take(), ..*gap };
         gap.state = WaiterState::Gone;
