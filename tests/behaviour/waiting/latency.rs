@@ -16,13 +16,25 @@ use tokio::time::{Instant, sleep_until};
 
 /// Applies to the clients that the test makes from now on, until its thread ends.
 pub(super) fn set_round_trip(round_trip: Duration) {
-    let world = Distance { start: Instant::now(), delay: round_trip / 2, draws: Cell::new(0) };
-    set_world(Some(Rc::new(world)));
+    set_conditions(Conditions { round_trip, slots: None, clock_slowdown: 1 });
+}
+
+/// Like [`set_round_trip`], with further conditions.
+pub(super) fn set_conditions(conditions: Conditions) {
+    set_world(Some(Rc::new(Distance { start: Instant::now(), conditions, draws: Cell::new(0) })));
+}
+
+pub(super) struct Conditions {
+    pub(super) round_trip: Duration,
+    /// How many acquires may be in flight on a connection, if that is bounded as on a database.
+    pub(super) slots: Option<u32>,
+    /// How many times slower than tokio's clock the clock of a `LockClient` runs.
+    pub(super) clock_slowdown: u32,
 }
 
 struct Distance {
     start: Instant,
-    delay: Duration,
+    conditions: Conditions,
     draws: Cell<u64>,
 }
 
@@ -30,11 +42,12 @@ struct SlowLine {
     /// The messages of both directions, and when each was sent.
     messages: mpsc::UnboundedSender<(Instant, Action)>,
     kept: Mutex<Vec<Arc<dyn Send + Sync>>>,
+    slots: Option<u32>,
 }
 
 impl World for Distance {
     fn now(&self) -> Duration {
-        Duration::from_secs(1_000) + self.start.elapsed()
+        Duration::from_secs(1_000) + self.start.elapsed() / self.conditions.clock_slowdown
     }
 
     fn draw(&self) -> u64 {
@@ -60,7 +73,8 @@ impl World for Distance {
 
     fn open_line(&self, _closed: Action) -> BoxFuture<'static, io::Result<Arc<dyn Line>>> {
         let (messages, mut in_flight) = mpsc::unbounded_channel();
-        let (line, delay) = (SlowLine { messages, kept: Mutex::default() }, self.delay);
+        let line = SlowLine { messages, kept: Mutex::default(), slots: self.conditions.slots };
+        let delay = self.conditions.round_trip / 2;
         tokio::spawn(async move {
             while let Some((sent_at, arrive)) = in_flight.recv().await {
                 sleep_until(sent_at + delay).await;
@@ -82,6 +96,10 @@ impl Line for SlowLine {
     }
 
     fn retire(&self) {}
+
+    fn slots(&self) -> Option<u32> {
+        self.slots
+    }
 
     fn send(
         &self,

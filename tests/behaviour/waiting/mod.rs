@@ -12,6 +12,7 @@ pub(crate) mod outage;
 mod overload;
 mod passed_on;
 mod single_try;
+mod slow_clock;
 mod slow_store;
 mod unpolled;
 mod wake_up;
