@@ -91,7 +91,10 @@ impl Gathering {
             }
             let further = keys.len() - next - 1;
             match self.wait_for(&mut keys[awaited], further, &mut call).await {
-                Ok(taken) => (keys[awaited].taken, keys[awaited].holder) = (Some(taken), None),
+                Ok(taken) => {
+                    keys[awaited].taken = Some(taken);
+                    keys[awaited].holder = None;
+                }
                 Err(mut failed) => {
                     if failed.error.is_outage() {
                         failed = self.look_beyond(failed, awaited, &mut keys).await;

@@ -119,7 +119,8 @@ impl Caller {
         if Handle::try_current().is_err() {
             return Err(Refusal::NoRuntime);
         }
-        let (mut failures, mut now) = (0, self.begun_at);
+        let mut failures = 0;
+        let mut now = self.begun_at;
         let refusal = loop {
             match self.attempt(now).await {
                 Ok(hold) => return Ok(hold),
@@ -252,7 +253,9 @@ impl Caller {
             Admission::Full => return Err(Refusal::QueueFull),
             Admission::Try(ticket) => QueuePlace::Trying(ticket),
             Admission::Wait(ticket, known) => {
-                (self.key, self.met.has_rival) = (known, true);
+                // All waiters of a key share one copy of it.
+                self.key = known;
+                self.met.has_rival = true;
                 QueuePlace::Joined(ticket)
             }
         };
@@ -434,7 +437,8 @@ impl Caller {
                 return Poll::Ready(Err(Refusal::TimedOut));
             }
         };
-        let (client, settings, mut served_at) = (&self.client, &self.settings, None);
+        let (client, settings) = (&self.client, &self.settings);
+        let mut served_at = None;
         // The lock is taken and its hold begins in one change, which costs less where many waiters
         // follow each other.
         let offered = client.update(|table| {
@@ -452,7 +456,8 @@ impl Caller {
             }))
         });
         if offered.is_ready() {
-            (self.place, self.met.served_at) = (QueuePlace::None, served_at);
+            self.place = QueuePlace::None;
+            self.met.served_at = served_at;
         }
         offered
     }

@@ -151,7 +151,8 @@ pin_project! {
 
 impl<F> Checked<F> {
     pub(crate) fn new(body: F, locks: Locks) -> Self {
-        let (mut last_poll, mut progress) = (LastPoll::default(), Progress::NotBegun);
+        let mut last_poll = LastPoll::default();
+        let mut progress = Progress::NotBegun;
         if let Locks::Moved(_) = locks {
             let _inside = locks.enter();
             last_poll.record();

@@ -244,7 +244,8 @@ impl WaiterQueue {
             self.gaps = 0;
         }
         if self.waiters.is_empty() {
-            (self.error, self.behind) = (None, None);
+            self.error = None;
+            self.behind = None;
         }
         // The space of very many waiters is given back as they leave.
         if self.waiters.capacity() > KEPT_CAPACITY
