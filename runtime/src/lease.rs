@@ -51,7 +51,7 @@ pub(crate) struct Lease {
     /// The latest end that an `extend` or a nested `min_hold` has asked for, answered or not.
     /// Like `stays_until`.
     asked_until: AtomicU64,
-    /// What few holds need, behind one mutex to keep the others small.
+    /// The state that only few holds need. It shares one mutex, to keep a `Lease` small.
     rare: Mutex<Rare>,
 }
 

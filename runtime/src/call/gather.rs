@@ -52,13 +52,14 @@ pub(super) struct Wanted {
     taken: Option<Taken>,
     /// The holder that the last try has found, until the call gets the key.
     holder: Option<Arc<str>>,
-    /// What a try that missed has met, for the wait that follows.
+    /// What a try that missed has seen, for the caller that then waits for this key.
     met: Obstacles,
 }
 
 /// A lock that the call may yet give back, by dropping this.
 enum Taken {
-    /// It has no `min_hold`, and is in no statistics.
+    /// Acquired by this call. Until the call has all its keys, the hold has no `min_hold` and is in no
+    /// statistics, so that giving it back leaves no trace.
     New {
         hold: Arc<Hold>,
         attempt: Attempt,
@@ -72,7 +73,8 @@ impl Gathering {
     pub(super) async fn take_all(self, mut keys: Vec<Wanted>) -> Result<Entries, FailedCall> {
         // A refusal may come immediately, and a retry loop must not starve other tasks.
         consume_budget().await;
-        // Two single tries that took their keys together could each get half, and both fail.
+        // A try-lock takes its keys one by one. If two of them tried all keys concurrently, each could
+        // get half of the keys, and both would fail.
         let mut rounds = if self.settings.wait().is_zero() { 0 } else { ROUNDS };
         // The call has exactly the keys before this one.
         let mut next = 0;
@@ -85,7 +87,8 @@ impl Gathering {
             );
             let awaited = next + if rounds > 0 { self.longest_queue(&keys[next..]) } else { 0 };
             if awaited > next {
-                // A cart that queues for a hot item must not block its other items.
+                // The call is about to queue for a hot key, perhaps for long. It must not keep its other
+                // keys from other calls meanwhile.
                 give_back(&mut keys);
                 next = 0;
             }
@@ -106,7 +109,8 @@ impl Gathering {
             rounds = rounds.saturating_sub(1);
         }
         let entries = Entries::all(keys.into_iter().map(|key| self.enter(key)), &self.settings);
-        // It counts from here: an earlier key may have been held for longer than that already.
+        // `min_hold` counts from here, not from each grant: the call may have held its first key for
+        // longer than that while it waited for the others.
         entries.keep_for(self.settings.min_hold());
         Ok(entries)
     }
@@ -191,8 +195,11 @@ impl Gathering {
         Some(Taken::new(tried.ok()?, attempt, &caller, wanted))
     }
 
-    /// Adds to the outage for which one key has `failed` what is known of the others: no body runs
-    /// unlocked beside a holder. A call that may do so first tries its keys on the other servers.
+    /// Looks for a holder of the other keys, after the key at `down` has `failed` in an outage.
+    ///
+    /// With `run_unlocked`, the locked function would now run without any of its keys. That must not
+    /// happen while somebody holds one of them. So such a call first tries its keys on the servers
+    /// that are still available, and the error names any holder that is known.
     async fn look_beyond(
         &self,
         mut failed: FailedCall,

@@ -1,4 +1,4 @@
-//! A lock taken by hand.
+//! A lock taken without the attribute.
 
 use std::fmt;
 use std::future::Future;

@@ -52,7 +52,7 @@ pub(super) enum Request {
 
 /// The result of a request's first poll.
 pub(super) enum Begun {
-    /// Neither the store nor a sibling had to be waited for.
+    /// The call did not have to wait, neither for the store nor for another nested call.
     Decided(Result<Entries, FailedCall>),
     /// Not polled yet: its timers belong to the runtime that polls it first.
     Waiting(Waiting),

@@ -189,7 +189,8 @@ impl Dispatcher {
             && client.table().releases.has_news(due.id)
             && let Some(channel) = self.channel.get_open()
         {
-            // Only a hint: without it, they ask again within seconds.
+            // The contenders behind this owner do not know when the lock ends, so wake them. If that
+            // fails, they ask again by themselves within seconds.
             drop(channel.wake(&due.lock.key, client.tuning.claim).await);
         }
         self.note_release(&due, &reply);

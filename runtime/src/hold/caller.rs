@@ -1,4 +1,9 @@
-//! How a caller gets a hold: by one direct try, and if the lock is not free, in the local queue.
+//! How a caller gets the lock of one key.
+//!
+//! If this process knows of nothing in its way, the caller asks the store itself: a [`DirectTry`].
+//! Otherwise, or if that finds the lock held, it waits in the process's queue for the key
+//! ([`Waiters`](crate::protocol::waiters::Waiters)) until it is offered the lock. A grant that is too
+//! old, or lacks its fencing token, is then confirmed by another request before the [`Hold`] begins.
 //!
 //! [`DirectTry::run`] and then a [`PendingGrant`] guard the lock from before it is requested, so a dropped
 //! caller leaves nothing behind in the store.
@@ -46,10 +51,11 @@ pub(crate) struct Caller {
     settings: Settings,
     begun_at: Timestamp,
     mode: WaitMode,
-    /// Whether its call has to get further keys within that time.
+    /// Whether its call has to get further keys within the same `wait`.
     pub(crate) lacks_other_keys: bool,
     place: QueuePlace,
-    /// Why the last grant could not be used, if there was one.
+    /// Why the last grant could not be used, if there was one. If `wait` then ends, the call reports
+    /// this, since a timeout would hide the cause.
     late_grant: Option<Box<Refusal>>,
     pub(crate) met: Obstacles,
 }
@@ -147,14 +153,16 @@ impl Caller {
         Err(refusal)
     }
 
-    /// Instead of [`acquire`](Self::acquire): one try, whose failure is neither explained nor counted.
+    /// Tries once, without queueing, for one of the further keys of a call. The call waits for the key
+    /// after a failure, so that failure is neither turned into an error nor counted.
     pub(crate) async fn try_once(&mut self) -> Result<Arc<Hold>, Refusal> {
         invariant!(self.mode != WaitMode::TryLock, "a try-lock takes its keys one by one");
         self.mode = WaitMode::FurtherKey { then_queues: self.mode.queues() };
         self.attempt(self.begun_at).await
     }
 
-    /// Instead of [`acquire`](Self::acquire): whether that would find callers queued, and no room.
+    /// Whether [`acquire`](Self::acquire) would find the queue full. The layer asks this before it
+    /// reads a request's body.
     #[cfg(feature = "tower")]
     pub(crate) fn finds_queue_full(&self) -> bool {
         let mut table = self.client.table();
@@ -215,9 +223,11 @@ impl Caller {
         confirmed.await.map(Some)
     }
 
-    /// Whether a call tries again after a failure that the queue does not retry for it.
+    /// Whether the caller starts over after `refusal`, because the store may be back soon.
+    ///
+    /// A caller that queues retries for its whole `wait`. Its contender retries most requests for it,
+    /// so it gets here only if confirming a grant has failed. Others retry within `retry_errors`.
     fn may_retry(&self, refusal: &Refusal) -> bool {
-        // A waiter gets here if its request for a token, or to renew a stale grant, has failed.
         let is_in_time =
             self.mode.queues() || self.client.now() < self.begun_at + self.settings.retry_errors();
         is_in_time
@@ -245,7 +255,8 @@ impl Caller {
             Ok::<_, Refusal>((admission, table.releases.take_postponed(&self.key)))
         })?;
         if let Some(release) = postponed {
-            // Sent on this caller's channel, ahead of its acquire.
+            // The last holder has left its release to the driver's next batch. This caller would find
+            // the lock still held, so it sends that release on its own channel, ahead of its acquire.
             release::in_background(&self.client, release);
         }
         self.place = match admission {
@@ -279,12 +290,12 @@ impl Caller {
         WaitSettings { now, kind, lease, until, need, max_waiters: settings.max_waiters }
     }
 
-    /// How long the caller was behind rivals, if its turn has come.
+    /// How long the caller has queued for other callers before it got the lock. Zero if it never did.
     pub(crate) fn queued_for(&self) -> Duration {
         self.met.served_at.map_or(Duration::ZERO, |at| at.since(self.begun_at))
     }
 
-    /// The time left of `wait`. `None` for a single try.
+    /// The time left of `wait`. `None` if the caller has no time limit.
     fn left(&self) -> Option<Duration> {
         self.mode.until().map(|until| until.since(self.client.now()))
     }
@@ -355,8 +366,9 @@ impl Caller {
         }
     }
 
-    /// Whether a drop would take this caller out of a queue that moves, but too slowly for it. During
-    /// a shutdown, callers leave for another reason.
+    /// Whether dropping this caller now is a sign of overload: other waiters have got the lock since it
+    /// came, yet it is cancelled before its turn, as by a request's timeout. During a shutdown, callers
+    /// are cancelled for another reason.
     fn is_left_behind(&self) -> bool {
         let QueuePlace::Waiting(ticket) = self.place else { return false };
         let table = self.client.table();
@@ -371,8 +383,8 @@ impl Caller {
         pending.begin(&self.settings, self.call(), self.client.now())
     }
 
-    /// Becomes a waiter, after the direct try for `lock` has ended with `refusal`, perhaps by a
-    /// request that has `failed_on` a channel.
+    /// Becomes a waiter, after the direct try for `lock` has ended with `refusal`. If its request got
+    /// an error, `failed_on` is the channel on which it was sent.
     fn queue_up(
         &mut self,
         ticket: Ticket,
@@ -400,7 +412,8 @@ impl Caller {
         if adopted.is_ok() {
             self.place = QueuePlace::Waiting(ticket);
         }
-        // The request may yet take the lock, for an owner that no contender goes on with.
+        // An unanswered request may still take the lock. If the contender has adopted its owner, it will
+        // find that lock and use it. Otherwise nobody would, and the key would be blocked for a lease.
         if is_unanswered && !matches!(adopted, Ok(true)) {
             let settled_by = failed_on.map_or(SettledBy::Finding, SettledBy::AnswerOn);
             let release = Release::new(lock, settled_by, now + self.settings.first_lease());
@@ -439,8 +452,8 @@ impl Caller {
         };
         let (client, settings) = (&self.client, &self.settings);
         let mut served_at = None;
-        // The lock is taken and its hold begins in one change, which costs less where many waiters
-        // follow each other.
+        // One update both takes the offer and begins the hold. On a hot key, that saves each waiter
+        // from locking the table a second time.
         let offered = client.update(|table| {
             let now = client.now();
             let taken = ready!(table.waiters.poll(&self.key, ticket, now, waker));

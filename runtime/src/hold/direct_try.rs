@@ -24,7 +24,7 @@ use crate::util::clock::Timestamp;
 use crate::util::owner_id::{Mark, marked};
 use crate::util::{instance, task};
 
-/// A direct try.
+/// A direct try: one request to the store, and its retries.
 pub(super) struct DirectTry<'a> {
     client: &'a Arc<ClientState>,
     settings: &'a Settings,
@@ -189,8 +189,8 @@ impl<'a> DirectTry<'a> {
         Ok(true)
     }
 
-    /// The pause grows with the round trip: of those who have split a quorum, one must get that far
-    /// ahead of the others.
+    /// Backs off before a retry. The pause is random, and grows with the round trip: if callers have
+    /// split the nodes of a quorum among them, they split them again unless one is a round trip ahead.
     async fn pause(&self, retries: u32) -> Result<(), Refusal> {
         let first = FIRST_PAUSE.max(self.client.now().since(self.sent_at) * 2);
         let pause = sleep(backoff::pause(retries, first, LONGEST_PAUSE, Chance::roll()));
@@ -276,8 +276,8 @@ impl<'a> DirectTry<'a> {
         }
         unanswered.disarm();
         match outcome {
-            // The store got the request twice, and granted the first: the lock is ours, for an
-            // unknown time.
+            // The store got the request twice, and granted the first: the lock is ours, but nobody knows
+            // since when. A grant from time zero counts as stale, so it is renewed before it is used.
             Err(Refusal::Held(Some(holder))) if holder == lock.owner => {
                 Ok(pending(Timestamp::ZERO, None))
             }
@@ -297,7 +297,8 @@ impl<'a> DirectTry<'a> {
             }
     }
 
-    /// Opens the channel. If `wait` ends first, a task goes on, so that later calls learn of a failure.
+    /// Opens the channel. If `wait` ends first, a task awaits the outcome and records a failure.
+    /// Otherwise calls whose `wait` is shorter than the connect timeout would never learn of an outage.
     async fn connect(&mut self) -> Result<Arc<dyn Channel>, Refusal> {
         let (client, key, asked_at) =
             (Arc::clone(self.client), Arc::clone(&self.lock.key), self.sent_at);
@@ -326,14 +327,15 @@ impl<'a> DirectTry<'a> {
         if matches!(taken, Err(Refusal::Store(_))) {
             self.failed_on = Some(Arc::clone(channel));
         }
-        // A busy runtime may get here only when `wait` is over.
+        // A busy runtime may poll this caller only after its `wait` has ended. A request would then take
+        // a lock that must be released unused.
         if self.left() == Some(Duration::ZERO) { Err(Refusal::TimedOut) } else { taken }
     }
 
     /// The owner that holds the lock, given the `value` of its key. That is no owner string if the
     /// lock has several holders or belongs to another program. Fails if the key is no lock at all.
     async fn identify(&self, value: Arc<str>) -> Result<Arc<str>, Refusal> {
-        // A waiter learns the same from `contend`.
+        // A caller that queues needs no extra request: the reply to its contender names the owner.
         if self.mode.queues() || instance::is_owner(&value) {
             return Ok(value);
         }

@@ -153,8 +153,8 @@ impl Hold {
         self.id
     }
 
-    /// For one of very many holds that end together. The driver batches their releases, where their
-    /// caller would write each by itself and block its thread.
+    /// Makes the drop leave its release to the driver, which batches releases. A call with thousands
+    /// of keys needs this: writing each release by itself would block the thread that drops the call.
     pub(crate) fn leave_release_to_driver(&mut self) {
         self.is_left_to_driver = true;
     }
@@ -220,7 +220,7 @@ impl Hold {
         if let Ended::Unreleased(ended) = self.end(PassTo::Nobody) { ended } else { None }
     }
 
-    /// Drops an ended hold whose lock got another owner by a request of `sent_at`. A release is
+    /// Drops an ended hold whose lock got another owner by a request sent at `sent_at`. A release is
     /// needed only if an unanswered request may take the lock for the old owner again.
     pub(crate) fn forget(mut self, sent_at: Timestamp) {
         let is_certain = self.granted.is_certain(sent_at);
@@ -255,7 +255,8 @@ impl Hold {
             invariant!(confirmed.is_some() || ended.is_some(), "the watchdog has every valid hold");
             // The lock cannot be passed on before `min_hold` ends.
             let is_free = lease.stays_for().is_zero();
-            // Nor may an unanswered renewal outlast what its next holder knows.
+            // Nor while an unanswered `extend` may have set a longer TTL than the grant says. The next
+            // hold would not know that TTL, and would stop retrying its release too early.
             let is_known = |it: Granted| lease.asked_until() <= it.sent_at + it.lease();
             let valid = confirmed
                 .filter(|it| ended.is_none() && it.is_sure && is_free && is_known(it.granted));

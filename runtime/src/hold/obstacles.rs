@@ -8,15 +8,16 @@ use std::time::Duration;
 
 use crate::util::clock::Timestamp;
 
-/// What a caller has met on its way to one key.
+/// What a caller has seen while it tried to get one key.
 #[derive(Debug, Default)]
 pub(crate) struct Obstacles {
-    /// Owners that this client has given up: the store may have them, but nobody works under them.
-    /// A frozen server may execute their requests long after their releases are forgotten.
+    /// Owners that this client has abandoned: the store may have them, but nobody works under them.
+    /// The table's list of pending releases is not enough to recognise them, because a frozen server
+    /// may execute their requests long after those releases have left the list.
     leftovers: Vec<Arc<str>>,
     /// Whether a try has found another holder, or other callers of this process were there first.
     pub(super) has_rival: bool,
-    /// When the caller last got its turn behind a rival.
+    /// When the caller last got the lock after it had queued for other callers.
     pub(super) served_at: Option<Timestamp>,
 }
 
@@ -37,7 +38,8 @@ pub(crate) struct CallHistory {
 impl Obstacles {
     pub(super) fn add_leftover(&mut self, owner: &Arc<str>) {
         if self.leftovers.len() == MOST_LEFTOVERS {
-            // In a long outage, only the first and the last requests can reach the store.
+            // Forget one from the middle. In a long outage, the first requests may sit in the server's
+            // buffers and the last ones may reach it when it is back, but those in between are lost.
             self.leftovers.remove(MOST_LEFTOVERS / 2);
         }
         self.leftovers.push(Arc::clone(owner));

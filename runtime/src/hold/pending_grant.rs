@@ -17,7 +17,8 @@ pub(super) struct PendingGrant {
     client: Arc<ClientState>,
     grant: Grant,
     stage: Stage,
-    /// Until when the renewal that confirms it may keep the lock, though it gets no answer.
+    /// The end of the lease that the confirming renewal has asked for. The store may keep the lock until
+    /// then even if no reply arrives, so a release must be retried for that long.
     asked_until: Timestamp,
 }
 
@@ -71,7 +72,8 @@ impl PendingGrant {
         if settings.fencing && grant.token.is_none() {
             grant.token = Some(client.issue_token(&grant.lock).await?.ok_or(Refusal::GrantGone)?);
         }
-        // Last, since nothing may be awaited between this and the first poll of the body.
+        // The age of the grant is checked after the token has arrived. Any later await could use up the
+        // half of the lease with which the locked function must start.
         if grant.is_ready(settings, client.now()) {
             return Ok(());
         }

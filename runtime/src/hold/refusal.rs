@@ -227,6 +227,9 @@ pub(crate) fn check_running(client: &ClientState, table: &mut LockTable) -> Resu
 }
 
 /// Awaits `future` for the time that is `left` of a wait, or without a limit.
+///
+/// `wait` is a hard limit, so unlike the timeouts in [`timeout`](crate::util::timeout), this one is
+/// not extended when the runtime was blocked.
 pub(super) async fn within<F: Future + Unpin>(
     left: Option<Duration>,
     future: F,
@@ -268,13 +271,14 @@ fn live_holder(client: &ClientState, report: &ContentionReport) -> Option<Arc<st
     })
 }
 
-/// Whether `owner` is of this client, and has no use for the key unless a call holds it.
+/// Whether `owner` is one of this client's, and gives the key up when its hold ends. If no call of
+/// this process holds the lock, such an owner is only waiting to be released.
 fn ends_with_own_hold(client: &ClientState, owner: &str) -> bool {
     OwnerId::of(owner).map(OwnerId::client) == Some(client.instance.client())
         && !outlasts_its_hold(owner)
 }
 
-/// Whether `owner` keeps the key however short its work is.
+/// Whether `owner` keeps the key after its call has ended: it is detached, or has a `min_hold`.
 fn outlasts_its_hold(owner: &str) -> bool {
     let marks = [Mark::Detached, Mark::MinHold, Mark::Resting];
     OwnerId::of(owner).is_some_and(|id| marks.into_iter().any(|mark| id.has(mark)))

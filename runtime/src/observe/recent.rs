@@ -55,7 +55,7 @@ impl Recent {
         note(&mut self.failures.lock().lost, failure);
     }
 
-    /// Records a timeout. A single try or a standby that finds the lock held is not a failure.
+    /// Records a timeout. A try-lock or a standby that finds the lock held is not a failure.
     pub(crate) fn refused(&self, error: &LockError, settings: &Settings) {
         let Some(key) = error.key() else { return };
         if error.kind() != LockErrorKind::Timeout || settings.expects_a_holder() {

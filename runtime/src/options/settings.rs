@@ -201,7 +201,7 @@ impl Settings {
         Self { max_hold: NO_CAP, ..self }
     }
 
-    /// Whether it is no failure to find the lock held: for a single try, and for a standby.
+    /// Whether it is no failure to find the lock held: for a try-lock, and for a standby.
     pub(crate) fn expects_a_holder(&self) -> bool {
         self.wait == 0 || self.is_election
     }

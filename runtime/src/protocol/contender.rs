@@ -71,8 +71,9 @@ pub(crate) enum Leftovers {
     None,
     /// Every request was answered, so one release cleans up everything.
     Certain,
-    /// As `Certain`, and the store has told this contender when the lock ends. It tells only the first
-    /// in line, so those behind must be woken in its place.
+    /// As `Certain`, but the contenders behind this one must be woken too. The store tells only the first
+    /// in line when the lock ends, and it has told this contender. Without a wake-up, the next one would
+    /// not ask before its next poll, which may be seconds later.
     News,
     /// A request was never answered: it may still take effect, at the latest at `until`.
     Uncertain { until: Timestamp },
@@ -374,7 +375,7 @@ impl Contender {
         }
     }
 
-    /// The longest lease that a request asked for. Any leftover lock expires within this time.
+    /// The longest lease that a request asked for. Any lock that it has taken expires within this time.
     pub(crate) fn lease(&self) -> Duration {
         self.lease
     }

@@ -129,7 +129,7 @@ pub(crate) fn check_on_lost(frames: Option<&Frames>) {
 /// Reports that the body of `frames` was dropped half-way. Call it in the scope of that body.
 #[cold]
 pub(crate) fn report_drop(frames: &[Frame]) {
-    // Then it was not the caller's doing, and the loss has its own report.
+    // If a lost lock around this body has caused the drop, that loss is reported instead.
     let stops = |frame: &Frame| frame.cancels() && matches!(frame.over(), Some(HoldEnd::Lost(_)));
     if !Scope::current().frames().any(stops) {
         frames.iter().for_each(Frame::report_drop);

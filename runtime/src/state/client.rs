@@ -279,7 +279,8 @@ impl ClientState {
         let mut missing = None;
         match self.driver_home {
             _ if due == Timestamp::NEVER => {}
-            // Holders and waiters have checked this. For other work, the next update tries again.
+            // The thread may fail to start. No holder or waiter depends on it here, since each has
+            // started it before it was added. For other work, the next update tries again.
             DriverHome::OwnThread => drop(self.own_driver(&mut table)),
             DriverHome::Caller => {
                 let here = Handle::try_current().ok().map(|here| here.id());

@@ -89,7 +89,8 @@ impl Outages {
     ) -> Option<StoreError> {
         match last_failure {
             Some(error) if error.cause == Cause::Request => None,
-            // What a server says to a new connection, such as "too many clients", is about that one.
+            // The server's own word, such as "read-only", proves an outage. But if it refuses a new
+            // connection, as with "too many clients", its other connections may still work.
             Some(error) if error.cause == Cause::Server && !error.is_unsent => Some(error.clone()),
             Some(error) => self.of(key).map(|_| error.clone()),
             None => self.of(key),
@@ -104,7 +105,8 @@ impl Outages {
         error: Option<&StoreError>,
     ) {
         if error.is_some_and(|error| error.is_transient() || error.is_inconclusive) {
-            // It neither begins an outage nor ends one. A refusal, in contrast, is an answer.
+            // Such an error says nothing about the server, so it neither begins an outage nor ends one. A
+            // server that refuses a request has answered, which does end an outage.
             return;
         }
         let (shard, outage) =

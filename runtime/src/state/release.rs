@@ -34,9 +34,13 @@ use crate::util::task;
 
 /// Sends a release without waiting for the reply. Outside a runtime, uses the channel of the runtime
 /// that connected last. If no channel is open, the driver sends the release.
+///
+/// This is called from `Drop`, and blocks in one case: in the destructor of a thread-local, once tokio's
+/// own thread-locals are gone. It then waits for a new thread to write the request, but not for the reply.
 pub(crate) fn in_background(client: &Arc<ClientState>, mut release: Release) {
     if !task::can_enter_runtime() {
-        // Not left to the driver if it can be helped: this may be the end of the main thread.
+        // This may be the end of the main thread. The process would then exit before the driver could
+        // send the release, and the lock would stay for its lease.
         if task::on_new_thread(|| in_background(client, release.clone())).is_err() {
             leave_to_driver(client, release);
         }

@@ -181,8 +181,9 @@ pub(crate) trait Channel: fmt::Debug + Send + Sync {
     /// taken for that lease in the same step.
     fn issue_token(&self, lock: &Lock, take: Option<Duration>) -> BoxFuture<StoreResult<Issued>>;
 
-    /// An [`acquire`](Self::acquire) whose caller waits if it is refused, so that a rival will do as
-    /// the holder. Override this if it takes longer to tell whether that rival has the lock.
+    /// An [`acquire`](Self::acquire) whose caller waits if it is refused, so that the reply may name
+    /// any other owner that asks for the lock. Override this if it takes longer to tell whether that owner
+    /// really holds it.
     fn acquire_before_wait(
         &self,
         lock: &Lock,

@@ -160,7 +160,8 @@ impl<C: Clone> Releases<C> {
         self.pending.get_mut(&id).map_or(Logs::Nothing, |it| mem::take(&mut it.release.logs))
     }
 
-    /// Records that the store has told `owner` when the lock ends, after it was given up.
+    /// Records that the store has told `owner` that it is next in line, although that contender has
+    /// given up. Its release must then wake the contenders behind it, which were told nothing.
     pub(crate) fn note_news(&mut self, owner: &str) {
         let releases = self.pending.values_mut().map(|pending| &mut pending.release);
         releases.filter(|it| *it.lock.owner == *owner).for_each(|it| it.has_news = true);

@@ -19,7 +19,7 @@ pub(crate) struct Release<C = Arc<dyn Channel>> {
     pub(crate) stays_until: Option<Timestamp>,
     /// What to log of the first answer, if no caller waits for it.
     pub(crate) logs: Logs,
-    /// Whether its owner was told what the contenders behind it do not know, see [`Leftovers::News`].
+    /// Whether the contenders behind its owner must be woken, see [`Leftovers::News`].
     pub(crate) has_news: bool,
 }
 
@@ -77,7 +77,7 @@ impl<C> Release<C> {
         Self::new(lock, SettledBy::Time, granted.uncertain_until.max(until))
     }
 
-    /// The release of a contender's `leftovers`. `None` if the contender sent nothing.
+    /// The release for a contender that gives up. `None` if the contender sent nothing.
     pub(crate) fn of_leftovers(
         lock: Lock,
         lease: Duration,

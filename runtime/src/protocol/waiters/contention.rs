@@ -3,10 +3,10 @@
 //! Locks go to waiters in their order. So the contender asks for the kind of lock that the first
 //! waiter wants, and is replaced if another kind comes to the front.
 //!
-//! Each new contender begins at the end of the store's queue. Under overload, first waiters of
-//! changing kinds time out one after another, and the process would never reach the front. So after
-//! a few lost places it keeps its place for as long as any of its waiters wants that kind. The
-//! grant still goes to the first waiter, even if it is stricter than that one asked for. A grant
+//! Each new contender begins at the end of the store's queue. If first waiters of changing kinds time
+//! out one after another, the process would therefore never reach the front. After a few lost places it
+//! counts as *starved*, and keeps its place for as long as any of its waiters wants that kind. The
+//! grant still goes to the first waiter, even if it is stricter than that waiter asked for. A grant
 //! that is too lax is given back. The next place is then a stricter one, and the strictest, an
 //! exclusive lock, suits every waiter.
 
@@ -32,7 +32,7 @@ pub(super) struct Contention {
     pub(super) contender: Option<Box<Contender>>,
     /// How many contenders were replaced since a waiter was last offered its own kind of lock.
     lost_places: u8,
-    /// The waiter for whose sake an overloaded process keeps its place.
+    /// The waiter for whose sake a starved process keeps its place.
     kept_for: Option<Ticket>,
     /// The last waiter that may come along with the contender's grant: one that came later waits
     /// for the next turn of this process, so that a stream of readers cannot keep a writer out.
@@ -113,7 +113,8 @@ impl Contention {
                 && (waiter.kind == kind
                     || may_be_stricter && kind.at_most() <= waiter.kind.at_most())
         };
-        // A reader that is short of time takes no place from another reader.
+        // Readers are never skipped: a read lock has room for all, so a reader that wastes its grant
+        // keeps no other reader waiting.
         if kind != LockKind::Shared {
             self.waiters.catch_up(now, suits);
         }
@@ -157,7 +158,7 @@ impl Contention {
         self.offered.iter_mut().map(|(waiter, _)| waiter.waker.take())
     }
 
-    /// If the process is overloaded, looks for a waiter that still wants the contender's kind. The
+    /// If the process is starved, looks for a waiter that still wants the contender's kind. The
     /// search is repeated only when that waiter has left, since the queue may be very long.
     pub(super) fn keep_place(&mut self) {
         if self.is_overloaded()
@@ -264,5 +265,5 @@ impl Contention {
 /// A queue up to this length is cheap to scan.
 const SHORT_QUEUE: usize = 64;
 
-/// After losing so many places in a row to changes of kind, a process counts as overloaded.
+/// After losing so many places in a row to changes of kind, a process counts as starved.
 const LOST_PLACES_AT_MOST: u8 = 3;

@@ -1,8 +1,8 @@
 //! The time that a waiter still needs once the lock is offered to it.
 //!
 //! Under overload the first waiter is always about to time out. If it has yet to get a token or
-//! further keys, or to meet a request's deadline, it wastes the lock, and so does the next one. So a
-//! queue that is behind passes over those who are short of time.
+//! further keys, or to meet a request's deadline, it wastes the lock, and so does the next one. So the
+//! queue of an overloaded key skips the waiters that are short of time.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -42,8 +42,9 @@ impl Need {
     }
 }
 
-/// A token and a cart's other keys take one each. Doubled, since they vary.
+/// A fencing token takes one round trip, and a call's further keys take another. That is doubled,
+/// since round trips vary.
 const ROUND_TRIPS: u32 = 4;
 
-/// Many holds last longer than the mean.
+/// How many mean holds are allowed for the locked function, since many holds last longer than the mean.
 const HOLDS: u32 = 2;

@@ -67,7 +67,8 @@ impl<E: Environment> Waiters<E> {
         granted: Granted,
     ) {
         self.change(&lock.key, |state, context| {
-            // This grant needs no confirmation, but companions come along with one.
+            // This grant needs no confirmation. But only a confirmation can ask for the places of
+            // companions, so treat it as a claim if there are any.
             if matches!(reply, Ok(Contended::Granted))
                 && state.room_for(lock.kind) > 1
                 && state.contention().companions(lock.kind).next().is_some()
@@ -105,7 +106,8 @@ impl<E: Environment> Waiters<E> {
             context.handle_reply(contention, lock, granted.sent_at, |contender, now, chance| {
                 contender.confirmed(reply, granted, now, chance)
             });
-            // There may be room for more than one request takes. The last place brings those along.
+            // The store has admitted as many companions as one request may ask for, so it may have room
+            // for more. The last of them becomes the contender, whose confirmation asks for the next ones.
             if companions.len() == context.pace.companions && contention.contender.is_none() {
                 let claimed = |last| Box::new(Contender::claimed(last, context.pace));
                 contention.contender = companions.pop().map(claimed);

@@ -1,11 +1,17 @@
 //! The callers that wait for one key, in the order in which they came.
 //!
+//! This queue orders the callers that wait for a *holder*, and there is one for each key. The other
+//! queue that skips waiters, [`slots`](crate::backend::slots), orders the callers that wait for a slow
+//! *store*, and there is one for each connection. A caller that is skipped there may still be served
+//! later. Here it never is, so that the callers who get a key get it in their order of arrival.
+//!
 //! A caller that leaves from the middle leaves a gap, so that nothing is moved for it: ten thousand
 //! may be cancelled at once. Gaps at the front are closed at once, all others when there are more
 //! gaps than callers.
 //!
-//! The queue is *behind* from when its first waiter runs out of time until it is empty. Only then
-//! does a waiter's [`Need`] count, so a burst that can be served whole is served whole.
+//! The key is *overloaded* from when its first waiter runs out of time until the queue is empty. Only
+//! then are waiters skipped for their [`Need`]. So nobody is skipped in a burst that the key can serve
+//! in time.
 
 use std::collections::VecDeque;
 use std::hash::{Hash, Hasher};
@@ -35,10 +41,10 @@ pub(crate) enum WaitError {
 pub(super) struct WaiterQueue {
     waiters: VecDeque<Waiter>,
     gaps: usize,
-    /// The first that is `Awake`. Thousands that were refused or passed over may stand before it.
+    /// The first that is `Awake`. Thousands that were refused or skipped may stand before it.
     first_awake: Option<Ticket>,
-    /// Set while the queue is behind. Those awake before this ticket were found short of time, and
-    /// are not looked at again.
+    /// Set while the key is overloaded. The search for a waiter with enough time starts at this ticket:
+    /// the awake waiters before it were found short of time, and their time only gets shorter.
     behind: Option<Ticket>,
     /// How long the request for the last grant took.
     pub(super) round_trip: Duration,
@@ -136,7 +142,7 @@ impl WaiterQueue {
         self.leave(ticket)
     }
 
-    /// If the queue is behind, makes the first waiter with enough time the next to get an offer,
+    /// If the key is overloaded, makes the first waiter with enough time the next to get an offer,
     /// provided that there is one and that the offer `suits` it.
     pub(super) fn catch_up(&mut self, now: Timestamp, suits: impl Fn(&Waiter) -> bool) {
         let Some((short, first)) = self.behind.zip(self.first_awake) else { return };
