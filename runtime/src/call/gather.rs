@@ -19,7 +19,7 @@ use super::nested;
 use crate::error::LockError;
 use crate::hold::Hold;
 use crate::hold::caller::Caller;
-use crate::hold::obstacles::{CallHistory, Obstacles};
+use crate::hold::history::{CallHistory, CallerHistory};
 use crate::hold::refusal::Refusal;
 use crate::observe::attempt::Attempt;
 use crate::observe::name::Name;
@@ -53,7 +53,7 @@ pub(super) struct Wanted {
     /// The holder that the last try has found, until the call gets the key.
     holder: Option<Arc<str>>,
     /// What a try that missed has seen, for the caller that then waits for this key.
-    met: Obstacles,
+    history: CallerHistory,
 }
 
 /// A lock that the call may yet give back, by dropping this.
@@ -145,7 +145,7 @@ impl Gathering {
             Err(error) => return Err(FailedCall { error, attempt }),
         };
         caller.lacks_other_keys = further > 0;
-        caller.met = mem::take(&mut wanted.met);
+        caller.history = mem::take(&mut wanted.history);
         let acquired = caller.acquire().await;
         call.add_queueing(&wanted.key, caller.queued_for());
         match acquired {
@@ -190,7 +190,7 @@ impl Gathering {
         match &tried {
             Ok(_) => wanted.holder = None,
             Err(Refusal::Held(holder)) => wanted.holder.clone_from(holder),
-            Err(_) => wanted.met = mem::take(&mut caller.met),
+            Err(_) => wanted.history = mem::take(&mut caller.history),
         }
         Some(Taken::new(tried.ok()?, attempt, &caller, wanted))
     }
@@ -292,7 +292,7 @@ impl Wanted {
             around: scope::find(client, key),
             taken: None,
             holder: None,
-            met: Obstacles::default(),
+            history: CallerHistory::default(),
         }
     }
 }

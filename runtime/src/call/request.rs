@@ -14,7 +14,7 @@ use super::nested;
 use crate::backend::BoxFuture;
 use crate::error::LockError;
 use crate::hold::caller::Caller;
-use crate::hold::obstacles::CallHistory;
+use crate::hold::history::CallHistory;
 use crate::observe::attempt::Attempt;
 use crate::observe::name::Name;
 use crate::observe::telemetry;

@@ -20,9 +20,9 @@ use tokio::task::coop::consume_budget;
 use tokio::time::{sleep, timeout};
 
 use super::direct_try::DirectTry;
-use super::obstacles::{CallHistory, Obstacles};
+use super::history::{CallHistory, CallerHistory};
 use super::pending_grant::PendingGrant;
-use super::refusal::{Refusal, Verdict, check_running, within};
+use super::refusal::{Refusal, Verdict, check_running, within_wait};
 use super::wait_mode::WaitMode;
 use super::{Grant, Hold};
 use crate::backend::{Channel, Expiry, Lock, StoreErrorKind};
@@ -57,7 +57,7 @@ pub(crate) struct Caller {
     /// Why the last grant could not be used, if there was one. If `wait` then ends, the call reports
     /// this, since a timeout would hide the cause.
     late_grant: Option<Box<Refusal>>,
-    pub(crate) met: Obstacles,
+    pub(crate) history: CallerHistory,
 }
 
 /// Where a caller is in the local queue of its key.
@@ -97,7 +97,7 @@ impl Caller {
             lacks_other_keys: false,
             place: QueuePlace::None,
             late_grant: None,
-            met: Obstacles::default(),
+            history: CallerHistory::default(),
         }
     }
 
@@ -196,8 +196,8 @@ impl Caller {
         ticket: Ticket,
         now: Timestamp,
     ) -> Result<Option<Arc<Hold>>, Refusal> {
-        let Self { client, key, settings, mode, met, .. } = self;
-        let mut direct = DirectTry::new(client, key, settings, *mode, met, now);
+        let Self { client, key, settings, mode, history, .. } = self;
+        let mut direct = DirectTry::new(client, key, settings, *mode, history, now);
         let confirmed = match direct.run().await {
             Ok(pending) => {
                 // From here on, the grant cleans up in the store and in the queue.
@@ -266,7 +266,7 @@ impl Caller {
             Admission::Wait(ticket, known) => {
                 // All waiters of a key share one copy of it.
                 self.key = known;
-                self.met.has_rival = true;
+                self.history.was_contended = true;
                 QueuePlace::Joined(ticket)
             }
         };
@@ -292,7 +292,7 @@ impl Caller {
 
     /// How long the caller has queued for other callers before it got the lock. Zero if it never did.
     pub(crate) fn queued_for(&self) -> Duration {
-        self.met.served_at.map_or(Duration::ZERO, |at| at.since(self.begun_at))
+        self.history.served_at.map_or(Duration::ZERO, |at| at.since(self.begun_at))
     }
 
     /// The time left of `wait`. `None` if the caller has no time limit.
@@ -308,7 +308,7 @@ impl Caller {
         let (client, key) = (&self.client, &self.key);
         let ticket = if let QueuePlace::Waiting(ticket) = self.place { Some(ticket) } else { None };
         let mut report = client.table().waiters.report(key, self.begun_at, ticket);
-        let verdict = refusal.verdict(client, key, &mut report, &self.met, call);
+        let verdict = refusal.verdict(client, key, &mut report, &self.history, call);
         client.update(|table| {
             let by_name = &mut table.stats;
             by_name.failed(&self.name);
@@ -369,7 +369,7 @@ impl Caller {
     /// Whether dropping this caller now is a sign of overload: other waiters have got the lock since it
     /// came, yet it is cancelled before its turn, as by a request's timeout. During a shutdown, callers
     /// are cancelled for another reason.
-    fn is_left_behind(&self) -> bool {
+    fn is_cancelled_by_overload(&self) -> bool {
         let QueuePlace::Waiting(ticket) = self.place else { return false };
         let table = self.client.table();
         table.waiters.has_served_since(&self.key, ticket)
@@ -379,7 +379,7 @@ impl Caller {
 
     /// Confirms a grant that is stale or lacks its fencing token, and begins the hold.
     async fn confirm(&self, mut pending: PendingGrant) -> Result<Arc<Hold>, Refusal> {
-        within(self.left(), pin!(pending.confirm(&self.settings))).await??;
+        within_wait(self.left(), pin!(pending.confirm(&self.settings))).await??;
         pending.begin(&self.settings, self.call(), self.client.now())
     }
 
@@ -460,7 +460,7 @@ impl Caller {
             table.stats.waits_no_more(self.call());
             let (lock, granted) = taken?;
             invariant!(!table.is_shut_down(), "a shutdown refuses every waiter");
-            served_at = self.met.has_rival.then_some(now);
+            served_at = self.history.was_contended.then_some(now);
             let grant = Grant { lock, granted, token: None };
             Poll::Ready(Ok(if grant.is_ready(settings, now) {
                 Offered::Hold(Hold::begin(client, table, grant, settings, self.call(), now))
@@ -470,7 +470,7 @@ impl Caller {
         });
         if offered.is_ready() {
             self.place = QueuePlace::None;
-            self.met.served_at = served_at;
+            self.history.served_at = served_at;
         }
         offered
     }
@@ -478,9 +478,9 @@ impl Caller {
 
 impl Drop for Caller {
     fn drop(&mut self) {
-        let is_left_behind = self.is_left_behind();
+        let is_cancelled_by_overload = self.is_cancelled_by_overload();
         self.leave_queue();
-        if is_left_behind {
+        if is_cancelled_by_overload {
             self.note_overload(&self.key, Unserved::Cancelled);
         }
     }

@@ -8,9 +8,9 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use tokio::time::sleep;
 
-use super::obstacles::Obstacles;
+use super::history::CallerHistory;
 use super::pending_grant::PendingGrant;
-use super::refusal::{Refusal, within};
+use super::refusal::{Refusal, within_wait};
 use super::wait_mode::WaitMode;
 use super::{Grant, slot};
 use crate::backend::slots::{Slot, Slots};
@@ -30,7 +30,7 @@ pub(super) struct DirectTry<'a> {
     settings: &'a Settings,
     mode: WaitMode,
     /// The caller's record, which outlasts this try.
-    met: &'a mut Obstacles,
+    history: &'a mut CallerHistory,
     /// When the request is sent, or a little earlier: the lease is counted from here.
     sent_at: Timestamp,
     pub(super) lock: Lock,
@@ -57,14 +57,14 @@ impl<'a> DirectTry<'a> {
         key: &Arc<str>,
         settings: &'a Settings,
         mode: WaitMode,
-        met: &'a mut Obstacles,
+        history: &'a mut CallerHistory,
         now: Timestamp,
     ) -> Self {
         Self {
             client,
             settings,
             mode,
-            met,
+            history,
             sent_at: now,
             lock: new_lock(client, key, settings),
             failed_on: None,
@@ -86,8 +86,8 @@ impl<'a> DirectTry<'a> {
         let mut retries = 0;
         loop {
             let reason = match self.send_after_own_release().await {
-                Err(Refusal::Held(Some(holder))) if !self.met.is_leftover(&holder) => {
-                    self.met.has_rival = true;
+                Err(Refusal::Held(Some(holder))) if !self.history.is_abandoned(&holder) => {
+                    self.history.was_contended = true;
                     return Err(Refusal::Held(Some(holder)));
                 }
                 Err(Refusal::Held(Some(_))) => {
@@ -118,7 +118,7 @@ impl<'a> DirectTry<'a> {
     /// Remembers that the store may keep the current owner after this caller has abandoned it. A
     /// later request that finds this owner then does not mistake it for another holder.
     pub(super) fn remember_owner(&mut self) {
-        self.met.add_leftover(&self.lock.owner);
+        self.history.add_abandoned(&self.lock.owner);
     }
 
     /// Sends the request, and sends it again if it has overtaken a release of this client.
@@ -178,14 +178,15 @@ impl<'a> DirectTry<'a> {
     async fn await_release(&mut self, holder: &Arc<str>) -> Result<bool, Refusal> {
         let client = self.client;
         if client.table().releases.gives_up(holder) {
-            self.met.add_leftover(holder);
+            self.history.add_abandoned(holder);
         }
         let progress = |table: &LockTable| table.releases.progress(holder, self.sent_at);
         if progress(&client.table()) == ReleaseProgress::None {
             return Ok(false);
         }
         let is_over = |table: &LockTable| progress(table) != ReleaseProgress::InFlight;
-        within(self.left(), pin!(client.wait_until(&client.release_answered, is_over))).await?;
+        within_wait(self.left(), pin!(client.wait_until(&client.release_answered, is_over)))
+            .await?;
         Ok(true)
     }
 
@@ -194,7 +195,7 @@ impl<'a> DirectTry<'a> {
     async fn pause(&self, retries: u32) -> Result<(), Refusal> {
         let first = FIRST_PAUSE.max(self.client.now().since(self.sent_at) * 2);
         let pause = sleep(backoff::pause(retries, first, LONGEST_PAUSE, Chance::roll()));
-        within(self.left(), pin!(self.client.unless_shut_down(pause)))
+        within_wait(self.left(), pin!(self.client.unless_shut_down(pause)))
             .await?
             .ok_or(Refusal::ShutDown)
     }
@@ -239,7 +240,7 @@ impl<'a> DirectTry<'a> {
             } else {
                 channel.issue_token(lock, Some(lease))
             };
-            match within(left, request).await? {
+            match within_wait(left, request).await? {
                 Ok(Issued::Token(token)) => Ok(pending(self.sent_at, Some(token))),
                 Ok(Issued::HeldBy(holder)) => Err(Refusal::Held(Some(holder))),
                 Ok(Issued::Gone) => Err(Refusal::Held(None)),
@@ -251,7 +252,7 @@ impl<'a> DirectTry<'a> {
             } else {
                 channel.acquire(lock, lease)
             };
-            match within(left, request).await? {
+            match within_wait(left, request).await? {
                 Ok(Acquired::Granted) => Ok(pending(self.sent_at, None)),
                 Ok(Acquired::HeldBy(holder)) => Err(Refusal::Held(Some(holder))),
                 Err(error) => Err(error.into()),
@@ -265,7 +266,7 @@ impl<'a> DirectTry<'a> {
         {
             let recorded =
                 client.outages.record_failure(&lock.key, self.sent_at, error, !channel.is_open());
-            within(self.left(), Box::pin(recorded)).await?;
+            within_wait(self.left(), Box::pin(recorded)).await?;
             self.failed_on = Some(Arc::clone(&channel));
             if self.must_release_after(error) {
                 unanswered.release();
@@ -311,7 +312,7 @@ impl<'a> DirectTry<'a> {
             }
             opened.map_err(Refusal::Store)
         });
-        let opened = within(self.left(), &mut opening).await;
+        let opened = within_wait(self.left(), &mut opening).await;
         self.sent_at = self.client.now();
         opened.inspect_err(|_| task::spawn(opening.map(drop)))?
     }
@@ -340,7 +341,7 @@ impl<'a> DirectTry<'a> {
             return Ok(value);
         }
         let Some(channel) = self.client.backend.channel() else { return Ok(value) };
-        match within(self.left(), channel.inspect(&self.lock.key)).await? {
+        match within_wait(self.left(), channel.inspect(&self.lock.key)).await? {
             Ok(Some(holder)) => Ok(holder.owner),
             Err(error) if error.kind == StoreErrorKind::Foreign => Err(error.into()),
             // It is known already that the lock is held.

@@ -22,7 +22,7 @@ use crate::util::invariant::invariant;
 pub(crate) mod caller;
 mod direct_try;
 pub(crate) mod extension;
-pub(crate) mod obstacles;
+pub(crate) mod history;
 mod pending_grant;
 pub(crate) mod refusal;
 mod slot;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::obstacles::{CallHistory, Obstacles};
+use super::history::{CallHistory, CallerHistory};
 use crate::backend::{Cause, DriverHome, StoreError, StoreErrorKind};
 use crate::error::{LockError, LockErrorKind};
 use crate::options::LockKind;
@@ -83,16 +83,16 @@ impl Refusal {
         client: &ClientState,
         key: &str,
         report: &mut ContentionReport,
-        met: &Obstacles,
+        history: &CallerHistory,
         call: &CallHistory,
     ) -> Verdict {
         let is_abandoned = |owner: &Arc<str>| {
-            met.is_leftover(owner)
+            history.is_abandoned(owner)
                 || ends_with_own_hold(client, owner)
                 || client.table().releases.gives_up(owner)
         };
         if matches!(self, Self::TimedOut)
-            && !met.has_rival
+            && !history.was_contended
             && !report.is_held
             && report.owner.as_ref().is_some_and(is_abandoned)
         {
@@ -230,7 +230,7 @@ pub(crate) fn check_running(client: &ClientState, table: &mut LockTable) -> Resu
 ///
 /// `wait` is a hard limit, so unlike the timeouts in [`timeout`](crate::util::timeout), this one is
 /// not extended when the runtime was blocked.
-pub(super) async fn within<F: Future + Unpin>(
+pub(super) async fn within_wait<F: Future + Unpin>(
     left: Option<Duration>,
     future: F,
 ) -> Result<F::Output, Refusal> {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::refusal::{Refusal, within};
+use super::refusal::{Refusal, within_wait};
 use super::wait_mode::WaitMode;
 use crate::backend::slots::{Slot, Slots, Turn};
 use crate::backend::{Channel, StoreError};
@@ -30,7 +30,7 @@ pub(super) async fn wait(
     let since = Instant::now();
     let (probed, key) = (Arc::clone(channel), Arc::clone(key));
     let taking = pin!(client.unless_shut_down(slots.take(turn, move || probed.inspect(&key))));
-    if let Some(slot) = within(left, taking).await?.ok_or(Refusal::ShutDown)? {
+    if let Some(slot) = within_wait(left, taking).await?.ok_or(Refusal::ShutDown)? {
         if channel.is_open() {
             return Ok(slot);
         }

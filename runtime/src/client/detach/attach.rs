@@ -99,8 +99,8 @@ impl LockClient {
                 Err(Refusal::Held(owner)) => Err(too_late(owner).with_key(key)),
                 Err(refusal) => {
                     // An `attach` does not queue, so it knows of no other callers.
-                    let (mut report, met, call) = Default::default();
-                    let verdict = refusal.verdict(client, key, &mut report, &met, &call);
+                    let (mut report, history, call) = Default::default();
+                    let verdict = refusal.verdict(client, key, &mut report, &history, &call);
                     let error = refusal.error(verdict, client, key, *kind, &report);
                     warn_if_cut_short(&error);
                     Err(error.with_waited(client.now().since(begun_at)))

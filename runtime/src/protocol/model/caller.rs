@@ -36,7 +36,7 @@ pub(super) enum Caller {
         sent_at: Timestamp,
         channel: Channel,
         /// The local owner that the try found holding the lock, and whose release is in flight.
-        met: Option<Arc<str>>,
+        found_holder: Option<Arc<str>>,
         tries: u8,
     },
     Waiting {

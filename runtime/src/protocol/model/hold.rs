@@ -46,9 +46,16 @@ impl Process {
         let lock = Lock::new(key(), environment::owner(self.index, &format!("direct-{at}"), kind));
         let sent_at = self.now();
         let channel = self.messages.channel;
-        let (met, tries) = (None, 1);
-        self.callers[at] =
-            Caller::Trying { ticket, until, lock: lock.clone(), sent_at, channel, met, tries };
+        let (found_holder, tries) = (None, 1);
+        self.callers[at] = Caller::Trying {
+            ticket,
+            until,
+            lock: lock.clone(),
+            sent_at,
+            channel,
+            found_holder,
+            tries,
+        };
         self.send(Route::Callers, Sender::Direct(at), lock, RequestKind::Acquire(LEASE));
     }
 
@@ -76,8 +83,8 @@ impl Process {
             && self.made(owner)
             && self.releases.progress(owner, sent_at) != ReleaseProgress::None
         {
-            if let Caller::Trying { met, .. } = &mut self.callers[at] {
-                *met = Some(owner.clone());
+            if let Caller::Trying { found_holder, .. } = &mut self.callers[at] {
+                *found_holder = Some(owner.clone());
             }
             return self.try_again();
         }
@@ -110,14 +117,17 @@ impl Process {
     pub(super) fn try_again(&mut self) {
         let now = self.now();
         for at in 0..self.callers.len() {
-            let Caller::Trying { lock, sent_at, met: met @ Some(_), tries, .. } =
-                &mut self.callers[at]
+            let Caller::Trying {
+                lock, sent_at, found_holder: found_holder @ Some(_), tries, ..
+            } = &mut self.callers[at]
             else {
                 continue;
             };
-            let progress = met.as_ref().map(|met| self.releases.progress(met, *sent_at));
+            let progress = found_holder
+                .as_ref()
+                .map(|found_holder| self.releases.progress(found_holder, *sent_at));
             if progress != Some(ReleaseProgress::InFlight) {
-                (*met, *sent_at, *tries) = (None, now, 2);
+                (*found_holder, *sent_at, *tries) = (None, now, 2);
                 let lock = lock.clone();
                 self.send(Route::Callers, Sender::Direct(at), lock, RequestKind::Acquire(LEASE));
             }

@@ -10,13 +10,13 @@ use crate::util::clock::Timestamp;
 
 /// What a caller has seen while it tried to get one key.
 #[derive(Debug, Default)]
-pub(crate) struct Obstacles {
+pub(crate) struct CallerHistory {
     /// Owners that this client has abandoned: the store may have them, but nobody works under them.
     /// The table's list of pending releases is not enough to recognise them, because a frozen server
     /// may execute their requests long after those releases have left the list.
-    leftovers: Vec<Arc<str>>,
+    abandoned_owners: Vec<Arc<str>>,
     /// Whether a try has found another holder, or other callers of this process were there first.
-    pub(super) has_rival: bool,
+    pub(super) was_contended: bool,
     /// When the caller last got the lock after it had queued for other callers.
     pub(super) served_at: Option<Timestamp>,
 }
@@ -35,18 +35,18 @@ pub(crate) struct CallHistory {
     pub(crate) holder_at_last_try: Option<Arc<str>>,
 }
 
-impl Obstacles {
-    pub(super) fn add_leftover(&mut self, owner: &Arc<str>) {
-        if self.leftovers.len() == MOST_LEFTOVERS {
+impl CallerHistory {
+    pub(super) fn add_abandoned(&mut self, owner: &Arc<str>) {
+        if self.abandoned_owners.len() == MOST_ABANDONED {
             // Forget one from the middle. In a long outage, the first requests may sit in the server's
             // buffers and the last ones may reach it when it is back, but those in between are lost.
-            self.leftovers.remove(MOST_LEFTOVERS / 2);
+            self.abandoned_owners.remove(MOST_ABANDONED / 2);
         }
-        self.leftovers.push(Arc::clone(owner));
+        self.abandoned_owners.push(Arc::clone(owner));
     }
 
-    pub(super) fn is_leftover(&self, owner: &Arc<str>) -> bool {
-        self.leftovers.contains(owner)
+    pub(super) fn is_abandoned(&self, owner: &Arc<str>) -> bool {
+        self.abandoned_owners.contains(owner)
     }
 }
 
@@ -64,4 +64,4 @@ impl CallHistory {
     }
 }
 
-const MOST_LEFTOVERS: usize = 32;
+const MOST_ABANDONED: usize = 32;
