@@ -186,7 +186,7 @@ impl Dispatcher {
         // The connection may have ended right after its answer.
         self.note_connection(reply.is_ok() && self.channel.get_open().is_some());
         if matches!(reply, Ok(Released::Taken))
-            && client.table().releases.has_news(due.id)
+            && client.table().releases.wakes_next(due.id)
             && let Some(channel) = self.channel.get_open()
         {
             // The contenders behind this owner do not know when the lock ends, so wake them. If that

@@ -39,8 +39,8 @@ impl DueWork {
             match command {
                 // Added under the same mutex, so that a caller that finds this owner in the store
                 // also finds its release in `releases`.
-                Command::GiveUp { lock, lease, leftovers } => {
-                    if let Some(release) = Release::of_leftovers(lock, lease, leftovers, now) {
+                Command::GiveUp { lock, lease, cleanup } => {
+                    if let Some(release) = Release::of_cleanup(lock, lease, cleanup, now) {
                         table.releases.add(release);
                     }
                 }

@@ -237,7 +237,8 @@ impl Caller {
                 Refusal::Held(None) => {
                     let report = self.client.table().waiters.report(&self.key, self.begun_at, None);
                     report.owner.is_none()
-                        && (report.trouble.is_some() || self.client.outages.of(&self.key).is_some())
+                        && (report.last_error.is_some()
+                            || self.client.outages.of(&self.key).is_some())
                 }
                 _ => false,
             }
@@ -315,7 +316,7 @@ impl Caller {
             let name = by_name.id(&self.name);
             report.usual_hold = by_name.get_mut(name).usual_hold();
             if let (Refusal::TimedOut, Some(holder), None) =
-                (&refusal, &report.owner, &report.trouble)
+                (&refusal, &report.owner, &report.last_error)
                 && !self.settings.expects_a_holder()
             {
                 by_name.timeouts.add(&self.name, key, holder, client.now());

@@ -104,7 +104,7 @@ impl Refusal {
         }
         // A connection that broke while another answers is no error of the store.
         let failure =
-            report.trouble.as_ref().filter(|it| it.cause != Cause::Connection || it.is_unsent);
+            report.last_error.as_ref().filter(|it| it.cause != Cause::Connection || it.is_unsent);
         let hot_key = call.hot_key.as_ref().filter(|_| call.queued > call.wait / 2);
         match (self, failure) {
             (Self::Held(None) | Self::TimedOut, _) if report.owner.is_some() => Verdict::Busy,
@@ -153,8 +153,8 @@ impl Refusal {
             (Self::TimedOut, Verdict::Busy) => {
                 let text = "lock not obtained in time: it is busy, so retry or raise `wait`";
                 let error = held_by_another(text, client, report.owner.clone(), wanted, report);
-                match report.trouble.clone() {
-                    Some(trouble) => error.with_source(trouble),
+                match report.last_error.clone() {
+                    Some(last_error) => error.with_source(last_error),
                     None => error,
                 }
             }
@@ -191,11 +191,11 @@ impl Refusal {
     ) -> Option<StoreError> {
         let last_failure = match self {
             Self::Store(error) => Some(error),
-            Self::QueueFull | Self::TimedOut => report.trouble.as_ref(),
-            Self::Held(None) if report.owner.is_none() => report.trouble.as_ref(),
+            Self::QueueFull | Self::TimedOut => report.last_error.as_ref(),
+            Self::Held(None) if report.owner.is_none() => report.last_error.as_ref(),
             _ => return None,
         };
-        client.outages.behind(key, last_failure)
+        client.outages.of_failed_call(key, last_failure)
     }
 }
 

@@ -30,7 +30,7 @@ pub(crate) struct Contender {
     lock: Lock,
     pace: Pace,
     state: State,
-    leftovers: Leftovers,
+    cleanup: Cleanup,
     /// The longest lease that any request asked for.
     lease: Duration,
     /// The longest lease that the store may have granted already. No request can shorten it, so none
@@ -43,7 +43,7 @@ pub(crate) struct Contender {
     /// The holder, for the error of a waiter whose time runs out.
     holder: Option<SeenHolder>,
     /// The error of the last request, if it got no reply.
-    trouble: Option<StoreError>,
+    last_error: Option<StoreError>,
 }
 
 #[derive(Clone, Debug, Hash)]
@@ -66,7 +66,7 @@ enum State {
 /// Whether a contender's requests may have left a queue entry or a grant in the store, so that
 /// giving up needs a release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Leftovers {
+pub(crate) enum Cleanup {
     /// Nothing was sent.
     None,
     /// Every request was answered, so one release cleans up everything.
@@ -74,7 +74,7 @@ pub(crate) enum Leftovers {
     /// As `Certain`, but the contenders behind this one must be woken too. The store tells only the first
     /// in line when the lock ends, and it has told this contender. Without a wake-up, the next one would
     /// not ask before its next poll, which may be seconds later.
-    News,
+    WakeNext,
     /// A request was never answered: it may still take effect, at the latest at `until`.
     Uncertain { until: Timestamp },
 }
@@ -94,7 +94,7 @@ pub(crate) enum Step {
     /// Send a renewal to this lease, and pass the answer to [`Contender::confirmed`].
     Confirm(Duration),
     /// Nobody waits any more: drop the contender, and release what it may have left in the store.
-    GiveUp(Leftovers),
+    GiveUp(Cleanup),
     /// Do nothing until this time.
     Wait(Timestamp),
 }
@@ -124,8 +124,8 @@ impl Pace {
     pub(crate) const KEEP_PLACE: Duration = Duration::from_secs(15);
 }
 
-impl Leftovers {
-    /// The leftovers of a grant that is given back unused.
+impl Cleanup {
+    /// The cleanup for a grant that is given back unused.
     pub(crate) fn of(granted: Granted, now: Timestamp) -> Self {
         if granted.is_certain(now) {
             Self::Certain
@@ -142,14 +142,14 @@ impl Contender {
             lock,
             pace,
             state: State::Pausing { until: start_at },
-            leftovers: Leftovers::None,
+            cleanup: Cleanup::None,
             lease: Duration::ZERO,
             granted_lease: Duration::ZERO,
             failures: 0,
             asked_at: Timestamp::ZERO,
             answered_in: Duration::ZERO,
             holder: None,
-            trouble: None,
+            last_error: None,
         }
     }
 
@@ -159,21 +159,21 @@ impl Contender {
         lease: Duration,
         now: Timestamp,
         pace: Pace,
-        trouble: StoreError,
+        last_error: StoreError,
     ) -> Self {
         let mut contender = Self { lease, ..Self::new(lock, Timestamp::ZERO, pace) };
-        if !trouble.is_unsent {
+        if !last_error.is_unsent {
             contender.note_uncertainty(now);
         }
-        Self { trouble: Some(trouble), ..contender }
+        Self { last_error: Some(last_error), ..contender }
     }
 
     /// A contender for a place that the store has given already. It only has to confirm it.
     pub(crate) fn claimed(Renewal { lock, lease, .. }: Renewal, pace: Pace) -> Self {
-        let (state, leftovers) = (State::Claimed, Leftovers::Certain);
+        let (state, cleanup) = (State::Claimed, Cleanup::Certain);
         Self {
             state,
-            leftovers,
+            cleanup,
             lease,
             granted_lease: lease,
             ..Self::new(lock, Timestamp::ZERO, pace)
@@ -198,11 +198,11 @@ impl Contender {
         };
         self.asked_at = granted.sent_at;
         self.answered_in = now.since(granted.sent_at);
-        if reply.is_ok() && self.leftovers == Leftovers::None {
-            self.leftovers = Leftovers::Certain;
+        if reply.is_ok() && self.cleanup == Cleanup::None {
+            self.cleanup = Cleanup::Certain;
         }
         if matches!(reply, Ok(Contended::Held { .. } | Contended::Queued { .. }))
-            && !matches!(self.leftovers, Leftovers::Uncertain { until } if now < until)
+            && !matches!(self.cleanup, Cleanup::Uncertain { until } if now < until)
         {
             self.granted_lease = Duration::ZERO;
         }
@@ -223,13 +223,13 @@ impl Contender {
                 self.failures = self.failures.saturating_add(1);
                 let verify_at = now + pause.min(remaining.saturating_add(TTL_MARGIN));
                 self.state = State::Queued { verify_at: verify_at.min(retry_at) };
-                self.trouble = None;
+                self.last_error = None;
             }
             Ok(Contended::Queued { holder, remaining, ahead }) => {
                 self.holder = Some(SeenHolder { owner: holder, expected_end: now + remaining });
                 let verify_at = now + self.verify_after(remaining, ahead, chance);
                 self.state = State::Queued { verify_at: verify_at.min(retry_at) };
-                self.trouble = None;
+                self.last_error = None;
                 if self.pace.announced {
                     self.failures = 0;
                 } else {
@@ -291,8 +291,7 @@ impl Contender {
 
     /// Whether no request was sent for this owner yet, so that the contender can be replaced.
     pub(crate) fn has_sent_nothing(&self) -> bool {
-        self.leftovers == Leftovers::None
-            && matches!(self.state, State::Pausing { .. } | State::Start)
+        self.cleanup == Cleanup::None && matches!(self.state, State::Pausing { .. } | State::Start)
     }
 
     /// Sets whether the store announces grants.
@@ -312,8 +311,8 @@ impl Contender {
     /// Handles a message that the contender ahead was granted the lock for `claim`. If that
     /// contender is dead, the lock is free afterwards.
     pub(crate) fn next_in_line(&mut self, claim: Duration, now: Timestamp) {
-        if matches!(self.leftovers, Leftovers::None | Leftovers::Certain) {
-            self.leftovers = Leftovers::News;
+        if matches!(self.cleanup, Cleanup::None | Cleanup::Certain) {
+            self.cleanup = Cleanup::WakeNext;
         }
         if let State::Queued { verify_at: at } | State::Asking { retry_at: at, .. } =
             &mut self.state
@@ -363,7 +362,7 @@ impl Contender {
         if now < at {
             return Step::Wait(at);
         }
-        let Some(lease) = wanted else { return Step::GiveUp(self.leftovers) };
+        let Some(lease) = wanted else { return Step::GiveUp(self.cleanup) };
         let lease = lease.max(self.granted_lease);
         self.lease = self.lease.max(lease);
         if matches!(self.state, State::Claimed) {
@@ -388,13 +387,13 @@ impl Contender {
         self.holder.as_ref()
     }
 
-    pub(crate) fn trouble(&self) -> Option<&StoreError> {
-        self.trouble.as_ref()
+    pub(crate) fn last_error(&self) -> Option<&StoreError> {
+        self.last_error.as_ref()
     }
 
     /// The grant, marked with the time until which an unanswered request may still take effect.
     fn won(&self, mut granted: Granted) -> Granted {
-        if let Leftovers::Uncertain { until } = self.leftovers {
+        if let Cleanup::Uncertain { until } = self.cleanup {
             granted.uncertain_until = until;
         }
         granted
@@ -402,7 +401,7 @@ impl Contender {
 
     /// Records an unanswered request, which may still take the lock for a lease.
     fn note_uncertainty(&mut self, now: Timestamp) {
-        self.leftovers = Leftovers::Uncertain { until: now + self.lease };
+        self.cleanup = Cleanup::Uncertain { until: now + self.lease };
         self.granted_lease = self.lease;
     }
 
@@ -421,7 +420,7 @@ impl Contender {
         }
         let pause = backoff::pause(self.failures, FIRST_PAUSE, LONGEST_PAUSE, chance);
         self.failures = self.failures.saturating_add(1);
-        self.trouble = Some(error);
+        self.last_error = Some(error);
         self.state = State::Pausing { until: now + pause };
         Ok(())
     }

@@ -330,7 +330,7 @@ impl Events for ClientState {
         let after = claim.max(self.tuning.leave_free);
         self.on_event(|table| {
             if !table.waiters.next_in_line(key, owner, after) {
-                table.releases.note_news(owner);
+                table.releases.note_next_in_line(owner);
             }
         });
     }

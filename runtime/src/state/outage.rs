@@ -82,7 +82,7 @@ impl Outages {
     }
 
     /// The outage that has kept the lock of `key` from a call, given its `last_failure`.
-    pub(crate) fn behind(
+    pub(crate) fn of_failed_call(
         &self,
         key: &str,
         last_failure: Option<&StoreError>,
@@ -148,13 +148,13 @@ impl Outages {
         let (now, mut failed_calls) = (self.clock.now(), self.failed_calls.lock());
         let none = FailedCalls { first_at: now, last_at: now, count: 0, is_outage: false };
         let failed = failed_calls.get_or_insert(none);
-        let is_news = failed.count == 0 || error.is_outage() && !failed.is_outage;
+        let must_log = failed.count == 0 || error.is_outage() && !failed.is_outage;
         failed.last_at = now;
         failed.count += 1;
         failed.is_outage |= error.is_outage();
         self.have_calls_failed.store(true, Ordering::Relaxed);
         drop(failed_calls);
-        if is_news {
+        if must_log {
             telemetry::store_lost(error);
         }
     }

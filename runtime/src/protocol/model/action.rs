@@ -218,8 +218,8 @@ impl World {
                 fault.inject(&mut self.processes[process], bounds);
             }
             Action::GiveUp(process, caller) => {
-                let is_passed_over = self.processes[process].passed_over.contains(&caller);
-                self.left_free |= self.free_for() >= CLAIM + PROMPT && !is_passed_over;
+                let is_skipped = self.processes[process].skipped.contains(&caller);
+                self.left_free |= self.free_for() >= CLAIM + PROMPT && !is_skipped;
                 self.processes[process].has_timed_out = true;
                 self.processes[process].drop_caller(caller);
             }

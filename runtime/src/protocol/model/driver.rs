@@ -170,9 +170,9 @@ impl Process {
             Command::Contend { lock, lease } => {
                 self.send(Route::Driver, Sender::Contender, lock, RequestKind::Contend(lease));
             }
-            Command::GiveUp { lock, lease, leftovers } => {
+            Command::GiveUp { lock, lease, cleanup } => {
                 self.give_up(&lock);
-                if let Some(release) = Release::of_leftovers(lock, lease, leftovers, self.now()) {
+                if let Some(release) = Release::of_cleanup(lock, lease, cleanup, self.now()) {
                     self.releases.add(release);
                 }
             }

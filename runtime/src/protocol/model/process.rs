@@ -41,7 +41,7 @@ pub(super) struct Process {
     /// Whether a waiter has run out of time.
     pub(super) has_timed_out: bool,
     /// The waiters that a later one has overtaken as it may: they were short of time.
-    pub(super) passed_over: BTreeSet<usize>,
+    pub(super) skipped: BTreeSet<usize>,
     /// Whether any other waiter was overtaken, or one of those was woken after all.
     pub(super) overtook: bool,
     /// Whether a caller sent a postponed release in front of its own request.
@@ -88,7 +88,7 @@ impl Process {
             passed_on: BTreeMap::new(),
             brought_along: false,
             has_timed_out: false,
-            passed_over: BTreeSet::new(),
+            skipped: BTreeSet::new(),
             overtook: false,
             took_postponed: false,
         }
@@ -129,8 +129,8 @@ impl Process {
             let is_short = |it: &Patience| it.is_deadline && until.since(now) < it.wait / 2;
             if woken {
                 *attention = Attention::Woken;
-                self.overtook |= one_sleeps || self.passed_over.contains(&at);
-                self.passed_over.extend(&short_of_time);
+                self.overtook |= one_sleeps || self.skipped.contains(&at);
+                self.skipped.extend(&short_of_time);
             } else if self.has_timed_out && self.patience.get(at).is_some_and(is_short) {
                 short_of_time.push(at);
             } else {
@@ -177,7 +177,7 @@ impl Process {
     /// Whether a caller still expects to get the lock.
     pub(super) fn awaits_lock(&self) -> bool {
         let mut callers = self.callers.iter().enumerate();
-        callers.any(|(at, caller)| caller.expects_lock() && !self.passed_over.contains(&at))
+        callers.any(|(at, caller)| caller.expects_lock() && !self.skipped.contains(&at))
     }
 
     pub(super) fn holdings(&self) -> impl Iterator<Item = &Holding> {

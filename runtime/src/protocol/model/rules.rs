@@ -102,8 +102,8 @@ pub(super) fn all() -> Vec<Property<Explored>> {
                     || world.processes.iter().any(|process| process.took_postponed)
             },
         ),
-        Property::sometimes("a waiter is passed over", |explored, world: &World| {
-            explored.0.patience.is_empty() || !world.processes[0].passed_over.is_empty()
+        Property::sometimes("a waiter is skipped", |explored, world: &World| {
+            explored.0.patience.is_empty() || !world.processes[0].skipped.is_empty()
         }),
         Property::sometimes("every caller has been and gone", |_, world: &World| {
             world.is_at_rest() && world.callers().all(|caller| matches!(caller, Caller::Gone))

@@ -41,7 +41,7 @@ impl World {
         }
     }
 
-    /// Whether nothing more will happen, except that leftovers in the store expire.
+    /// Whether nothing more will happen, except that abandoned locks in the store expire.
     pub(super) fn is_at_rest(&self) -> bool {
         let is_at_rest = |process: &Process| match process.life {
             Life::Dead => process.messages.is_idle(),

@@ -162,13 +162,13 @@ impl<C: Clone> Releases<C> {
 
     /// Records that the store has told `owner` that it is next in line, although that contender has
     /// given up. Its release must then wake the contenders behind it, which were told nothing.
-    pub(crate) fn note_news(&mut self, owner: &str) {
+    pub(crate) fn note_next_in_line(&mut self, owner: &str) {
         let releases = self.pending.values_mut().map(|pending| &mut pending.release);
-        releases.filter(|it| *it.lock.owner == *owner).for_each(|it| it.has_news = true);
+        releases.filter(|it| *it.lock.owner == *owner).for_each(|it| it.wakes_next = true);
     }
 
-    pub(crate) fn has_news(&self, id: ReleaseId) -> bool {
-        self.pending.get(&id).is_some_and(|pending| pending.release.has_news)
+    pub(crate) fn wakes_next(&self, id: ReleaseId) -> bool {
+        self.pending.get(&id).is_some_and(|pending| pending.release.wakes_next)
     }
 
     /// Records the outcome of a release that the driver sent, and schedules a retry if needed.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::backend::{Channel, Lock, Released, StoreResult};
-use crate::protocol::contender::Leftovers;
+use crate::protocol::contender::Cleanup;
 use crate::protocol::hold::Granted;
 use crate::util::clock::Timestamp;
 
@@ -19,8 +19,8 @@ pub(crate) struct Release<C = Arc<dyn Channel>> {
     pub(crate) stays_until: Option<Timestamp>,
     /// What to log of the first answer, if no caller waits for it.
     pub(crate) logs: Logs,
-    /// Whether the contenders behind its owner must be woken, see [`Leftovers::News`].
-    pub(crate) has_news: bool,
+    /// Whether the contenders behind its owner must be woken, see [`Cleanup::WakeNext`].
+    pub(crate) wakes_next: bool,
 }
 
 /// What is logged of the answer to a release.
@@ -64,7 +64,7 @@ impl<C> SettledBy<C> {
 impl<C> Release<C> {
     /// A release whose answer is not logged.
     pub(crate) fn new(lock: Lock, settled_by: SettledBy<C>, until: Timestamp) -> Self {
-        Self { lock, settled_by, until, stays_until: None, logs: Logs::Nothing, has_news: false }
+        Self { lock, settled_by, until, stays_until: None, logs: Logs::Nothing, wakes_next: false }
     }
 
     /// The release of a grant. If the grant is uncertain, it is repeated until the lease ends.
@@ -78,18 +78,21 @@ impl<C> Release<C> {
     }
 
     /// The release for a contender that gives up. `None` if the contender sent nothing.
-    pub(crate) fn of_leftovers(
+    pub(crate) fn of_cleanup(
         lock: Lock,
         lease: Duration,
-        leftovers: Leftovers,
+        cleanup: Cleanup,
         now: Timestamp,
     ) -> Option<Self> {
-        let (settled_by, until) = match leftovers {
-            Leftovers::None => return None,
-            Leftovers::Certain | Leftovers::News => (SettledBy::AnyAnswer, now + lease),
+        let (settled_by, until) = match cleanup {
+            Cleanup::None => return None,
+            Cleanup::Certain | Cleanup::WakeNext => (SettledBy::AnyAnswer, now + lease),
             // A release may find the lock of an answered request, with the unanswered one to come.
-            Leftovers::Uncertain { until } => (SettledBy::Time, until),
+            Cleanup::Uncertain { until } => (SettledBy::Time, until),
         };
-        Some(Self { has_news: leftovers == Leftovers::News, ..Self::new(lock, settled_by, until) })
+        Some(Self {
+            wakes_next: cleanup == Cleanup::WakeNext,
+            ..Self::new(lock, settled_by, until)
+        })
     }
 }

@@ -1,6 +1,6 @@
 use super::*;
 use crate::backend::{StoreError, StoreErrorKind};
-use crate::protocol::contender::Leftovers;
+use crate::protocol::contender::Cleanup;
 use crate::protocol::hold::Granted;
 
 const LEASE: Duration = Duration::from_secs(3);
@@ -9,9 +9,9 @@ const END: Timestamp = Timestamp::from_nanos(LEASE.as_nanos() as u64);
 /// One pending release, of a contender with an unanswered request.
 fn uncertain() -> Releases<()> {
     let lock = Lock::new("stock:lock:7".into(), "test/1".into());
-    let leftovers = Leftovers::Uncertain { until: END };
+    let cleanup = Cleanup::Uncertain { until: END };
     let mut releases = Releases::new();
-    releases.add(Release::of_leftovers(lock, LEASE, leftovers, Timestamp::ZERO).unwrap());
+    releases.add(Release::of_cleanup(lock, LEASE, cleanup, Timestamp::ZERO).unwrap());
     releases
 }
 

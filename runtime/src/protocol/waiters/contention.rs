@@ -106,7 +106,7 @@ impl Contention {
     /// Offers a lock to the next waiter, and returns its waker. Returns the offer if there is no
     /// waiter, or the lock does not suit it.
     pub(super) fn offer(&mut self, offer: Offer, now: Timestamp) -> Result<Option<Waker>, Offer> {
-        let (kind, may_be_stricter) = (offer.lock.kind, self.is_overloaded());
+        let (kind, may_be_stricter) = (offer.lock.kind, self.is_starved());
         let suits = |waiter: &Waiter| {
             // No renewal shortens a TTL, so a longer lease than the waiter's would stay if it died.
             waiter.lease() >= offer.granted.lease()
@@ -116,7 +116,7 @@ impl Contention {
         // Readers are never skipped: a read lock has room for all, so a reader that wastes its grant
         // keeps no other reader waiting.
         if kind != LockKind::Shared {
-            self.waiters.catch_up(now, suits);
+            self.waiters.skip_short_of_time(now, suits);
         }
         let Some(first) = self.waiters.first_awake().filter(|it| suits(it)) else {
             return Err(offer);
@@ -161,7 +161,7 @@ impl Contention {
     /// If the process is starved, looks for a waiter that still wants the contender's kind. The
     /// search is repeated only when that waiter has left, since the queue may be very long.
     pub(super) fn keep_place(&mut self) {
-        if self.is_overloaded()
+        if self.is_starved()
             && self.wanted().is_none()
             && let Some(contender) = &self.contender
         {
@@ -210,7 +210,7 @@ impl Contention {
         let kind = self.contender.as_ref()?.lock().kind;
         let is_kept = || {
             let kept_for = self.kept_for.and_then(|ticket| self.waiters.get(ticket));
-            self.is_overloaded() && kept_for.is_some_and(|it| it.is_awake() && it.kind == kind)
+            self.is_starved() && kept_for.is_some_and(|it| it.is_awake() && it.kind == kind)
         };
         self.waiters.first_awake().filter(|first| first.kind == kind || is_kept())
     }
@@ -257,7 +257,7 @@ impl Contention {
             && self.due == Timestamp::NEVER
     }
 
-    fn is_overloaded(&self) -> bool {
+    fn is_starved(&self) -> bool {
         self.lost_places >= LOST_PLACES_AT_MOST
     }
 }

@@ -10,7 +10,7 @@ use super::waiter_queue::WaitError;
 use super::wakers::Wakers;
 use crate::backend::{Lock, Renewal};
 use crate::options::LockKind;
-use crate::protocol::contender::{Contender, Leftovers, Pace};
+use crate::protocol::contender::{Cleanup, Contender, Pace};
 use crate::protocol::offer::{HandOff, Offer};
 use crate::protocol::schedule::Schedule;
 use crate::util::clock::Timestamp;
@@ -45,7 +45,7 @@ pub(crate) enum Command {
     GiveUp {
         lock: Lock,
         lease: Duration,
-        leftovers: Leftovers,
+        cleanup: Cleanup,
     },
 }
 
@@ -112,8 +112,8 @@ impl<E: Environment> QueueContext<E> {
     }
 
     fn give_back(&mut self, Offer { lock, granted, .. }: Offer, now: Timestamp) {
-        let leftovers = Leftovers::of(granted, now);
-        self.commands.push(Command::GiveUp { lock, lease: granted.lease(), leftovers });
+        let cleanup = Cleanup::of(granted, now);
+        self.commands.push(Command::GiveUp { lock, lease: granted.lease(), cleanup });
     }
 
     /// When a new contender for this `kind` of lock first asks the store.

@@ -30,7 +30,7 @@ pub(crate) struct ContentionReport {
     pub(crate) owner: Option<Arc<str>>,
     pub(crate) expected_end: Option<Timestamp>,
     /// The error of the contender's last request, if it got no reply.
-    pub(crate) trouble: Option<StoreError>,
+    pub(crate) last_error: Option<StoreError>,
     /// Whether any call of this process holds the lock now.
     pub(crate) is_held: bool,
     /// The kind of lock that one call of this process has held ever since this caller came.
@@ -150,7 +150,7 @@ impl KeyState {
 
     /// Whether a caller that does not wait may succeed. A shared or limited lock may have room for
     /// it as well as for the local waiters, so for those kinds the store decides.
-    pub(super) fn is_worth_a_single_try(&self, kind: LockKind) -> bool {
+    pub(super) fn is_worth_a_try_lock(&self, kind: LockKind) -> bool {
         self.room_for(kind) > 0 && (!kind.is_exclusive() || !self.is_awaited())
     }
 
@@ -186,7 +186,7 @@ impl KeyState {
             report.owner = Some(Arc::clone(&holder.owner));
             report.expected_end = Some(holder.expected_end);
         }
-        report.trouble = contender.trouble().cloned();
+        report.last_error = contender.last_error().cloned();
         report
     }
 

@@ -107,7 +107,7 @@ impl<E: Environment> Waiters<E> {
             }
         };
         let tries = match settings.until {
-            None => state.is_worth_a_single_try(settings.kind),
+            None => state.is_worth_a_try_lock(settings.kind),
             Some(_) => state.may_skip_queue(settings.kind),
         };
         if tries {
@@ -242,7 +242,7 @@ impl<E: Environment> Waiters<E> {
                 contention.waiters.wake_up(ticket);
                 context.settle(key, state);
             }
-            WaiterState::Awake | WaiterState::PassedOver | WaiterState::Gone => {}
+            WaiterState::Awake | WaiterState::Skipped | WaiterState::Gone => {}
             WaiterState::Refused => {
                 let error = contention.waiters.error();
                 invariant!(error.is_some(), "the queue has an error for its refused waiters");

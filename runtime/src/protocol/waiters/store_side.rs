@@ -14,7 +14,7 @@ use super::context::{Command, QueueContext};
 use super::environment::Environment;
 use super::waiter_queue::{WaitError, Waiter};
 use crate::backend::{Contended, Lock, Renewal, Renewed, StoreError, StoreErrorKind, StoreResult};
-use crate::protocol::contender::{Contender, Leftovers, Step};
+use crate::protocol::contender::{Cleanup, Contender, Step};
 use crate::protocol::hold::Granted;
 use crate::protocol::offer::{Offer, ProcessTurn};
 use crate::util::backoff::Chance;
@@ -197,8 +197,8 @@ impl<E: Environment> QueueContext<E> {
     /// Gives up companions that may have a place, now or later.
     fn give_up_companions(&mut self, companions: &[Renewal]) {
         for Renewal { lock, lease, .. } in companions {
-            let leftovers = Leftovers::Uncertain { until: self.environment.now() + *lease };
-            self.commands.push(Command::GiveUp { lock: lock.clone(), lease: *lease, leftovers });
+            let cleanup = Cleanup::Uncertain { until: self.environment.now() + *lease };
+            self.commands.push(Command::GiveUp { lock: lock.clone(), lease: *lease, cleanup });
         }
     }
 
@@ -228,14 +228,14 @@ impl<E: Environment> QueueContext<E> {
                 let companions = self.companions(contention, &lock);
                 Command::Confirm { lock, lease, companions }
             }
-            Step::GiveUp(leftovers) => {
+            Step::GiveUp(cleanup) => {
                 let lease = contender.lease();
                 // A waiter may time out before the next contender has an answer.
                 if let Some(holder) = contender.holder().cloned() {
                     contention.note_owner(&holder.owner, now);
                 }
                 contention.give_up_contender();
-                Command::GiveUp { lock, lease, leftovers }
+                Command::GiveUp { lock, lease, cleanup }
             }
             Step::Wait(_) => return,
         };

@@ -7,7 +7,7 @@ use super::context::WAIT_FOR_DIRECT_TRY;
 use super::*;
 use crate::backend::{Contended, Renewal, Renewed, StoreErrorKind};
 use crate::options::LockKind::{Exclusive, Limited, Shared};
-use crate::protocol::contender::Leftovers;
+use crate::protocol::contender::Cleanup;
 use crate::util::backoff::Chance;
 
 const LEASE: Duration = Duration::from_secs(3);
@@ -143,8 +143,7 @@ fn contend_that_nobody_wants_any_more_is_not_sent() {
 
     assert!(waiters.withdraw(&lock));
     waiters.step(Timestamp::ZERO, &mut commands);
-    let untold =
-        |command: &_| matches!(command, Command::GiveUp { leftovers: Leftovers::None, .. });
+    let untold = |command: &_| matches!(command, Command::GiveUp { cleanup: Cleanup::None, .. });
     assert!(commands.iter().all(untold), "{commands:?}");
     assert!(waiters.is_quiet());
 }
@@ -283,7 +282,7 @@ fn places_of_an_unanswered_confirmation_are_released() {
     fixture.waiters.confirmed(&lock, companions.clone(), Err(silence), granted());
 
     let released = fixture.commands().into_iter().filter_map(|command| match command {
-        Command::GiveUp { lock, leftovers: Leftovers::Uncertain { .. }, .. } => Some(lock),
+        Command::GiveUp { lock, cleanup: Cleanup::Uncertain { .. }, .. } => Some(lock),
         _ => None,
     });
     assert!(released.eq(companions.into_iter().map(|companion| companion.lock)));

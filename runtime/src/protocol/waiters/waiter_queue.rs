@@ -45,7 +45,7 @@ pub(super) struct WaiterQueue {
     first_awake: Option<Ticket>,
     /// Set while the key is overloaded. The search for a waiter with enough time starts at this ticket:
     /// the awake waiters before it were found short of time, and their time only gets shorter.
-    behind: Option<Ticket>,
+    overloaded_from: Option<Ticket>,
     /// How long the request for the last grant took.
     pub(super) round_trip: Duration,
     /// The waiters before this ticket have seen another one get the lock.
@@ -81,7 +81,7 @@ pub(super) enum WaiterState {
     Asleep,
     /// A later waiter got the lock. It gets no offer any more, so that those who are served are
     /// served in order, and times out at its own time.
-    PassedOver,
+    Skipped,
     /// Gets the queue's error on its next poll.
     Refused,
     /// Has left the queue: this entry is a gap.
@@ -137,23 +137,23 @@ impl WaiterQueue {
     /// Removes a caller that has had no offer by `now`.
     pub(super) fn give_up(&mut self, ticket: Ticket, now: Timestamp) -> Option<Waiter> {
         if self.first_awake().is_some_and(|first| first.ticket == ticket && first.until <= now) {
-            self.behind.get_or_insert(ticket);
+            self.overloaded_from.get_or_insert(ticket);
         }
         self.leave(ticket)
     }
 
     /// If the key is overloaded, makes the first waiter with enough time the next to get an offer,
     /// provided that there is one and that the offer `suits` it.
-    pub(super) fn catch_up(&mut self, now: Timestamp, suits: impl Fn(&Waiter) -> bool) {
-        let Some((short, first)) = self.behind.zip(self.first_awake) else { return };
+    pub(super) fn skip_short_of_time(&mut self, now: Timestamp, suits: impl Fn(&Waiter) -> bool) {
+        let Some((short, first)) = self.overloaded_from.zip(self.first_awake) else { return };
         let has_time = |it: &&Waiter| it.need.is_met(it.since..it.until, self.round_trip, now);
         let found = self.awake_from(short.max(first)).find(has_time);
         let (next, is_suited) = found.map_or((Ticket::MAX, false), |it| (it.ticket, suits(it)));
-        self.behind = Some(next);
+        self.overloaded_from = Some(next);
         if is_suited {
             let ahead = self.position(first)..self.position(next);
             for waiter in self.waiters.range_mut(ahead).filter(|it| it.is_awake()) {
-                waiter.state = WaiterState::PassedOver;
+                waiter.state = WaiterState::Skipped;
             }
             self.first_awake = Some(next);
         }
@@ -229,7 +229,7 @@ impl WaiterQueue {
     /// Has the searches for the next waiter begin no later than at `ticket`.
     fn note_awake(&mut self, ticket: Ticket) {
         self.first_awake = Some(self.first_awake.map_or(ticket, |first| first.min(ticket)));
-        self.behind = self.behind.map(|short| short.min(ticket));
+        self.overloaded_from = self.overloaded_from.map(|short| short.min(ticket));
     }
 
     /// The index at which `ticket` is, or belongs.
@@ -251,7 +251,7 @@ impl WaiterQueue {
         }
         if self.waiters.is_empty() {
             self.error = None;
-            self.behind = None;
+            self.overloaded_from = None;
         }
         // The space of very many waiters is given back as they leave.
         if self.waiters.capacity() > KEPT_CAPACITY
@@ -305,7 +305,7 @@ impl Waiter {
 // Gaps make no difference to what happens next, and the round trip only to a waiter with a need.
 impl Hash for WaiterQueue {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
-        (self.len(), &self.error, self.behind).hash(hasher);
+        (self.len(), &self.error, self.overloaded_from).hash(hasher);
         if self.present().any(|waiter| waiter.need != Need::NOTHING) {
             self.round_trip.hash(hasher);
         }
