@@ -22,7 +22,7 @@ use crate::util::polling::polled_after_end;
 /// The future of [`Entries`]: ready at the first poll for a nested call that need not wait.
 #[must_use = "futures do nothing unless polled"]
 pub struct Acquire {
-    progress: Progress,
+    state: RequestState,
     on_unavailable: OnUnavailable,
     slots: Slots,
 }
@@ -35,7 +35,7 @@ pub(crate) enum OnUnavailable {
     RunUnlocked,
 }
 
-enum Progress {
+enum RequestState {
     Done,
     NotBegun(Request),
     Waiting(Waiting),
@@ -89,7 +89,7 @@ impl Acquire {
 
     fn new(request: Request) -> Self {
         Self {
-            progress: Progress::NotBegun(request),
+            state: RequestState::NotBegun(request),
             on_unavailable: OnUnavailable::Error,
             slots: Slots::default(),
         }
@@ -147,20 +147,20 @@ impl Future for Acquire {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let this = self.get_mut();
-        if let Progress::NotBegun(request) = &mut this.progress {
+        if let RequestState::NotBegun(request) = &mut this.state {
             let waiting = match request.begin(this.on_unavailable == OnUnavailable::RunUnlocked) {
                 Begun::Decided(Ok(entries)) => {
-                    this.progress = Progress::Done;
+                    this.state = RequestState::Done;
                     return Poll::Ready(Ok(this.finish_at_once(entries)));
                 }
                 Begun::Decided(Err(refused)) => yield_and_refuse(refused),
                 Begun::Waiting(waiting) => waiting,
             };
-            this.progress = Progress::Waiting(waiting);
+            this.state = RequestState::Waiting(waiting);
         }
-        let Progress::Waiting(waiting) = &mut this.progress else { polled_after_end() };
+        let RequestState::Waiting(waiting) = &mut this.state else { polled_after_end() };
         let outcome = ready!(waiting.as_mut().poll(cx));
-        this.progress = Progress::Done;
+        this.state = RequestState::Done;
         Poll::Ready(this.finish(outcome))
     }
 }
@@ -169,7 +169,7 @@ impl Future for Acquire {
 impl Acquire {
     /// Blocks until the lock is there.
     pub(crate) fn enter_blocking(mut self) -> Result<Entries, LockError> {
-        let Progress::NotBegun(request) = &mut self.progress else {
+        let RequestState::NotBegun(request) = &mut self.state else {
             unreachable!("a call that blocks begins here");
         };
         let client = request.client().cloned();

@@ -12,7 +12,7 @@ use super::acquire::Acquire;
 use super::entries::Entries;
 use crate::backend::BoxFuture;
 use crate::error::LockError;
-use crate::scope::body::{Progress, Watch};
+use crate::scope::body::{BodyProgress, Watch};
 use crate::scope::held::HeldLock;
 use crate::scope::{AfterDrop, Inside, LastPoll};
 use crate::util::polling::polled_after_end;
@@ -72,7 +72,7 @@ type ReleaseFuture = BoxFuture<Result<(), LockError>>;
 pub struct Locked {
     entries: Entries,
     /// `NotBegun` only within the poll in which [`Acquire`] has found the locks to be valid.
-    progress: Progress,
+    progress: BodyProgress,
     watch: Watch,
 }
 
@@ -130,7 +130,7 @@ impl Entries {
     /// Runs `body` under the lock, then releases. Poll the result in the poll that got the lock.
     #[cfg(feature = "tower")]
     pub(crate) fn run<F: Future>(self, body: F) -> Running<F> {
-        Running::new(body, Stage::locked(self, Progress::NotBegun))
+        Running::new(body, Stage::locked(self, BodyProgress::NotBegun))
     }
 
     /// Calls `body` under the lock, runs the future that it returns, then releases.
@@ -140,7 +140,7 @@ impl Entries {
         let body = body(held);
         drop(inside);
         // The call may have taken long, so the first poll checks the locks like any other.
-        Running::new(body, Stage::locked(self, Progress::Polled))
+        Running::new(body, Stage::locked(self, BodyProgress::Polled))
     }
 }
 
@@ -205,7 +205,7 @@ impl<F: Future> Future for RunningNotSend<F> {
 }
 
 impl Stage {
-    fn locked(entries: Entries, progress: Progress) -> Self {
+    fn locked(entries: Entries, progress: BodyProgress) -> Self {
         entries.check_on_lost();
         Self::Locked(Locked { entries, progress, watch: Watch::default() })
     }
@@ -214,14 +214,14 @@ impl Stage {
     fn enter(&mut self, cx: &mut Context<'_>) -> Poll<(Inside, Result<(), Failure>)> {
         if let Self::Acquiring(acquire) = self {
             match ready!(Pin::new(acquire).poll(cx)) {
-                Ok(entries) => *self = Self::locked(entries, Progress::NotBegun),
+                Ok(entries) => *self = Self::locked(entries, BodyProgress::NotBegun),
                 Err(error) => {
                     return Poll::Ready((Inside::Unchanged, Err(Failure::Refused(error))));
                 }
             }
         }
         let Self::Locked(Locked { entries, progress, .. }) = self else { polled_after_end() };
-        let is_first = mem::replace(progress, Progress::Polled) == Progress::NotBegun;
+        let is_first = mem::replace(progress, BodyProgress::Polled) == BodyProgress::NotBegun;
         let checked = if is_first { Ok(()) } else { entries.may_continue() };
         Poll::Ready((entries.enter(), checked.map_err(Failure::Lost)))
     }
@@ -230,7 +230,7 @@ impl Stage {
     fn watch(&mut self, last_poll: &mut LastPoll, cx: &mut Context<'_>) {
         last_poll.record();
         if let Self::Locked(Locked { entries, progress, watch }) = self {
-            *progress = Progress::Pending;
+            *progress = BodyProgress::Pending;
             entries.watch(watch, cx);
         }
     }
@@ -247,7 +247,7 @@ impl Stage {
 impl Drop for Locked {
     #[inline]
     fn drop(&mut self) {
-        if self.progress == Progress::Pending {
+        if self.progress == BodyProgress::Pending {
             self.entries.report_drop();
         }
     }

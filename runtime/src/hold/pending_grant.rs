@@ -16,7 +16,7 @@ use crate::util::clock::Timestamp;
 pub(super) struct PendingGrant {
     client: Arc<ClientState>,
     grant: Grant,
-    stage: Stage,
+    state: GrantState,
     /// The end of the lease that the confirming renewal has asked for. The store may keep the lock until
     /// then even if no reply arrives, so a release must be retried for that long.
     asked_until: Timestamp,
@@ -24,7 +24,7 @@ pub(super) struct PendingGrant {
 
 /// How the key's local queue has recorded a grant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum GrantState {
     /// As a direct try that is still in progress.
     Trying,
     /// As a lock that this process has.
@@ -33,7 +33,7 @@ enum Stage {
     Taken,
 }
 
-impl Stage {
+impl GrantState {
     /// Tells the local queue, once, that this process has the lock.
     fn note_grant(&mut self, grant: &Grant, table: &mut LockTable, now: Timestamp) {
         if *self == Self::Trying {
@@ -49,7 +49,7 @@ impl PendingGrant {
         Self {
             client: Arc::clone(client),
             grant,
-            stage: Stage::Trying,
+            state: GrantState::Trying,
             asked_until: Timestamp::ZERO,
         }
     }
@@ -59,7 +59,7 @@ impl PendingGrant {
         Self {
             client: Arc::clone(client),
             grant,
-            stage: Stage::Known,
+            state: GrantState::Known,
             asked_until: Timestamp::ZERO,
         }
     }
@@ -67,8 +67,8 @@ impl PendingGrant {
     /// Makes the grant [ready](Self::is_ready): gets the fencing token if one is wanted, and renews
     /// the lock if less than half of the lease is left.
     pub(super) async fn confirm(&mut self, settings: &Settings) -> Result<(), Refusal> {
-        let Self { client, grant, stage, asked_until } = self;
-        client.update(|table| stage.note_grant(grant, table, client.now()));
+        let Self { client, grant, state, asked_until } = self;
+        client.update(|table| state.note_grant(grant, table, client.now()));
         if settings.fencing && grant.token.is_none() {
             grant.token = Some(client.issue_token(&grant.lock).await?.ok_or(Refusal::GrantGone)?);
         }
@@ -107,8 +107,8 @@ impl PendingGrant {
         // One update for both the queue and the watchdog makes the common path cheaper.
         let hold = self.client.update(|table| {
             check_running(&self.client, table)?;
-            self.stage.note_grant(&self.grant, table, now);
-            self.stage = Stage::Taken;
+            self.state.note_grant(&self.grant, table, now);
+            self.state = GrantState::Taken;
             Ok(Hold::begin(&self.client, table, self.grant.clone(), settings, call, now))
         });
         hold.map(Arc::new)
@@ -117,18 +117,18 @@ impl PendingGrant {
 
 impl Drop for PendingGrant {
     fn drop(&mut self) {
-        if self.stage == Stage::Taken {
+        if self.state == GrantState::Taken {
             return;
         }
-        let Self { client, grant: Grant { lock, granted, .. }, stage, asked_until } = self;
+        let Self { client, grant: Grant { lock, granted, .. }, state, asked_until } = self;
         let release = Release::of_grant(lock.clone(), *granted, client.now());
         release::in_background(
             client,
             Release { until: release.until.max(*asked_until), ..release },
         );
-        client.update(|table| match stage {
-            Stage::Trying => table.waiters.try_failed(&lock.key),
-            Stage::Known | Stage::Taken => table.waiters.hold_ended(lock),
+        client.update(|table| match state {
+            GrantState::Trying => table.waiters.try_failed(&lock.key),
+            GrantState::Known | GrantState::Taken => table.waiters.hold_ended(lock),
         });
     }
 }

@@ -88,7 +88,7 @@ pub(crate) struct SeenHolder {
 
 /// The contender's next action.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(crate) enum ContenderStep {
     /// Send a `contend` for this lease, and pass the answer to [`Contender::contended`].
     Contend(Duration),
     /// Send a renewal to this lease, and pass the answer to [`Contender::confirmed`].
@@ -330,7 +330,7 @@ impl Contender {
         }
     }
 
-    /// Takes back a `Step::Contend` that was not sent. Returns `false` if none is outstanding.
+    /// Takes back a `ContenderStep::Contend` that was not sent. Returns `false` if none is outstanding.
     pub(crate) fn withdraw(&mut self) -> bool {
         let is_asking = matches!(self.state, State::Asking { .. });
         if is_asking {
@@ -357,20 +357,20 @@ impl Contender {
     }
 
     /// The action to take at `now`. `wanted` is the lease of the first local waiter, if any.
-    pub(crate) fn step(&mut self, now: Timestamp, wanted: Option<Duration>) -> Step {
+    pub(crate) fn step(&mut self, now: Timestamp, wanted: Option<Duration>) -> ContenderStep {
         let at = self.next_step(wanted.is_some());
         if now < at {
-            return Step::Wait(at);
+            return ContenderStep::Wait(at);
         }
-        let Some(lease) = wanted else { return Step::GiveUp(self.cleanup) };
+        let Some(lease) = wanted else { return ContenderStep::GiveUp(self.cleanup) };
         let lease = lease.max(self.granted_lease);
         self.lease = self.lease.max(lease);
         if matches!(self.state, State::Claimed) {
             self.state = State::Confirming;
-            Step::Confirm(lease)
+            ContenderStep::Confirm(lease)
         } else {
             self.state = State::Asking { announced: false, retry_at: Timestamp::NEVER };
-            Step::Contend(lease)
+            ContenderStep::Contend(lease)
         }
     }
 
@@ -480,14 +480,14 @@ mod tests {
         let (lease, claim) = (Duration::from_secs(10), Duration::from_millis(500));
         let pace = Pace::new(claim);
         let mut contender = Contender::new(lock(), now, pace);
-        assert_eq!(contender.step(now, Some(lease)), Step::Contend(lease));
+        assert_eq!(contender.step(now, Some(lease)), ContenderStep::Contend(lease));
 
         contender.next_in_line(claim, now);
         let reply = Contended::Queued { holder: "b/1".into(), remaining: lease, ahead: 1 };
         let granted = Granted::new(now, lease);
         contender.contended(Ok(reply), granted, now, Chance::fixed(0.0)).unwrap();
 
-        assert_eq!(contender.step(now, Some(lease)), Step::Wait(now + claim + TTL_MARGIN));
+        assert_eq!(contender.step(now, Some(lease)), ContenderStep::Wait(now + claim + TTL_MARGIN));
     }
 
     #[test]
@@ -495,9 +495,9 @@ mod tests {
         let (now, long) = (Timestamp::from_nanos(1), Duration::from_secs(60));
         let queued = Contended::Queued { holder: "b/1".into(), remaining: long, ahead: 0 };
         for (reply, next) in [
-            (Ok(Contended::Mine), Step::Confirm(long)),
-            (Err(StoreError::unavailable("no reply")), Step::Contend(long)),
-            (Ok(queued), Step::Contend(long / 6)),
+            (Ok(Contended::Mine), ContenderStep::Confirm(long)),
+            (Err(StoreError::unavailable("no reply")), ContenderStep::Contend(long)),
+            (Ok(queued), ContenderStep::Contend(long / 6)),
         ] {
             let mut contender = Contender::new(lock(), now, Pace::new(long));
             contender.step(now, Some(long));
@@ -517,7 +517,7 @@ mod tests {
 
         contender.next_in_line(Duration::ZERO, now);
 
-        assert_eq!(contender.step(now, Some(lease)), Step::Contend(lease));
+        assert_eq!(contender.step(now, Some(lease)), ContenderStep::Contend(lease));
     }
 
     #[test]
@@ -530,7 +530,7 @@ mod tests {
         let reply = Contended::Held { holder: "b/1".into(), remaining: lease };
         contender.contended(Ok(reply), Granted::new(now, lease), now, Chance::fixed(0.5)).unwrap();
 
-        assert_eq!(contender.step(now, Some(lease)), Step::Contend(lease));
+        assert_eq!(contender.step(now, Some(lease)), ContenderStep::Contend(lease));
     }
 
     #[test]
@@ -540,12 +540,14 @@ mod tests {
         let lease = Duration::from_secs(10);
         let mut now = Timestamp::ZERO;
         for _ in 0..20 {
-            assert_eq!(contender.step(now, Some(lease)), Step::Contend(lease));
+            assert_eq!(contender.step(now, Some(lease)), ContenderStep::Contend(lease));
             let held = Contended::Held { holder: "test/2".into(), remaining: lease };
             let granted = Granted::new(now, lease);
             let won = contender.contended(Ok(held), granted, now, Chance::fixed(0.5)).unwrap();
             assert_eq!(won, None);
-            let Step::Wait(until) = contender.step(now, Some(lease)) else { panic!("no pause") };
+            let ContenderStep::Wait(until) = contender.step(now, Some(lease)) else {
+                panic!("no pause")
+            };
             assert!(until.since(now) <= UNANNOUNCED_PAUSE, "{:?}", until.since(now));
             now = until;
         }

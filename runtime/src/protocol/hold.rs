@@ -110,7 +110,7 @@ pub(crate) enum Loss {
 
 /// The next action for a hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(crate) enum HoldStep {
     Lose(Loss),
     /// Send [`HoldState::next_renewal`], then call [`HoldState::renewed`] or
     /// [`HoldState::failed`].
@@ -246,16 +246,16 @@ impl HoldState {
     }
 
     /// The action to take at `now`.
-    pub(crate) fn step(&mut self, now: Timestamp) -> Step {
+    pub(crate) fn step(&mut self, now: Timestamp) -> HoldStep {
         if now >= self.limit {
-            Step::Lose(Loss::Limit)
+            HoldStep::Lose(Loss::Limit)
         } else if now >= self.deadline() {
-            Step::Lose(Loss::Expired)
+            HoldStep::Lose(Loss::Expired)
         } else if self.renewing || now < self.renew_at {
-            Step::Wait(self.next_step())
+            HoldStep::Wait(self.next_step())
         } else {
             self.renewing = true;
-            Step::Renew
+            HoldStep::Renew
         }
     }
 
@@ -342,9 +342,9 @@ mod tests {
     fn renews_a_third_into_the_lease() {
         let mut hold = hold_from(at(0), None);
 
-        let Step::Wait(next) = hold.step(at(0)) else { panic!("nothing is due yet") };
+        let HoldStep::Wait(next) = hold.step(at(0)) else { panic!("nothing is due yet") };
         assert_eq!(next.since(at(0)), LEASE / 3);
-        assert_eq!(hold.step(next), Step::Renew);
+        assert_eq!(hold.step(next), HoldStep::Renew);
         assert_eq!(hold.next_renewal(next), Some(LEASE));
     }
 
@@ -369,19 +369,19 @@ mod tests {
     fn store_in_doubt_is_asked_at_once_but_only_once() {
         let mut hold = hold_from(at(0), None);
         hold.doubt(at(100));
-        assert_eq!(hold.step(at(100)), Step::Renew);
+        assert_eq!(hold.step(at(100)), HoldStep::Renew);
 
         hold.doubt(at(110));
         hold.failed(at(120));
         hold.doubt(at(121));
 
-        assert!(matches!(hold.step(at(121)), Step::Wait(next) if next > at(200)));
+        assert!(matches!(hold.step(at(121)), HoldStep::Wait(next) if next > at(200)));
     }
 
     #[test]
     fn deadline_counts_from_the_send_not_the_reply() {
         let mut hold = hold_from(at(0), None);
-        assert_eq!(hold.step(at(4_000)), Step::Renew);
+        assert_eq!(hold.step(at(4_000)), HoldStep::Renew);
 
         hold.renewed(at(4_000), LEASE);
 
@@ -404,13 +404,13 @@ mod tests {
         let mut tries = 0;
         let end = loop {
             match hold.step(now) {
-                Step::Wait(next) => now = next,
-                Step::Renew => {
+                HoldStep::Wait(next) => now = next,
+                HoldStep::Renew => {
                     tries += 1;
                     now = now + millis(1);
                     hold.failed(now);
                 }
-                Step::Lose(end) => break end,
+                HoldStep::Lose(end) => break end,
             }
         };
 
@@ -425,9 +425,9 @@ mod tests {
         let mut now = at(0);
         while now < at(8_900) {
             match hold.step(now) {
-                Step::Wait(next) => now = next,
-                Step::Renew => hold.failed(now),
-                Step::Lose(end) => panic!("{end:?} at {now:?}"),
+                HoldStep::Wait(next) => now = next,
+                HoldStep::Renew => hold.failed(now),
+                HoldStep::Lose(end) => panic!("{end:?} at {now:?}"),
             }
         }
 
@@ -448,9 +448,9 @@ mod tests {
     #[test]
     fn no_second_renewal_while_one_is_in_flight() {
         let mut hold = hold_from(at(0), None);
-        assert_eq!(hold.step(at(4_000)), Step::Renew);
+        assert_eq!(hold.step(at(4_000)), HoldStep::Renew);
 
-        assert_eq!(hold.step(at(5_000)), Step::Wait(hold.deadline()));
+        assert_eq!(hold.step(at(5_000)), HoldStep::Wait(hold.deadline()));
     }
 
     /// Take a four-hour job with a `min_hold` of one hour. If its process dies in the last hour,
@@ -471,13 +471,13 @@ mod tests {
     #[test]
     fn minimum_that_is_added_during_a_renewal_is_asked_for_right_after_it_and_once() {
         let mut hold = hold_from(at(0), None);
-        assert_eq!(hold.step(at(4_000)), Step::Renew);
+        assert_eq!(hold.step(at(4_000)), HoldStep::Renew);
         assert_eq!(hold.next_renewal(at(4_000)), Some(LEASE));
 
         hold.extend_min_hold(at(64_001));
         hold.renewed(at(4_000), LEASE);
 
-        assert_eq!(hold.step(at(4_001)), Step::Renew);
+        assert_eq!(hold.step(at(4_001)), HoldStep::Renew);
         assert_eq!(hold.next_renewal(at(4_001)), Some(millis(60_000)));
         hold.renewed(at(4_001), millis(60_000));
         assert_eq!(hold.next_step(), at(4_001) + LEASE / 3);
@@ -502,13 +502,13 @@ mod tests {
         let mut now = at(0);
         let end = loop {
             match hold.step(now) {
-                Step::Wait(next) => now = next,
-                Step::Renew => {
+                HoldStep::Wait(next) => now = next,
+                HoldStep::Renew => {
                     let lease = hold.next_renewal(now).expect("it is not over");
                     assert!(now + lease <= limit, "renewed to {lease:?} past the limit");
                     hold.renewed(now, lease);
                 }
-                Step::Lose(end) => break end,
+                HoldStep::Lose(end) => break end,
             }
         };
 

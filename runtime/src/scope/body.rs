@@ -32,13 +32,13 @@ pub(crate) enum Locks {
 #[derive(Debug)]
 struct BodyScope {
     locks: Locks,
-    progress: Progress,
+    progress: BodyProgress,
     watch: Watch,
 }
 
 /// How far a body has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Progress {
+pub(crate) enum BodyProgress {
     NotBegun,
     /// Its last poll has not returned `Pending`: it runs, has ended, has panicked or was stopped.
     Polled,
@@ -84,7 +84,8 @@ impl Locks {
 impl BodyScope {
     /// Fails if the body must not be polled.
     fn check(&mut self) -> Result<(), LockError> {
-        let is_first = mem::replace(&mut self.progress, Progress::Polled) == Progress::NotBegun;
+        let is_first =
+            mem::replace(&mut self.progress, BodyProgress::Polled) == BodyProgress::NotBegun;
         if is_first && self.locks.frames().next().is_some() {
             return self.locks.begin();
         }
@@ -93,14 +94,14 @@ impl BodyScope {
 
     /// Registers the task of a pending body to be woken when a lock ends.
     fn watch(&mut self, cx: &mut Context<'_>) {
-        self.progress = Progress::Pending;
+        self.progress = BodyProgress::Pending;
         self.watch.poll(self.locks.stopping(), cx);
     }
 }
 
 impl Drop for BodyScope {
     fn drop(&mut self) {
-        if let (Progress::Pending, Locks::Own(Some(frames))) = (self.progress, &self.locks) {
+        if let (BodyProgress::Pending, Locks::Own(Some(frames))) = (self.progress, &self.locks) {
             report_drop(frames);
         }
     }
@@ -152,11 +153,11 @@ pin_project! {
 impl<F> Checked<F> {
     pub(crate) fn new(body: F, locks: Locks) -> Self {
         let mut last_poll = LastPoll::default();
-        let mut progress = Progress::NotBegun;
+        let mut progress = BodyProgress::NotBegun;
         if let Locks::Moved(_) = locks {
             let _inside = locks.enter();
             last_poll.record();
-            progress = Progress::Pending;
+            progress = BodyProgress::Pending;
         }
         let scope = BodyScope { locks, progress, watch: Watch::default() };
         Self { last_poll, body: Some(body), scope, after: AfterDrop }

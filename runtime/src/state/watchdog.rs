@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::backend::{Renewal, StoreError};
 use crate::lease::Lease;
 use crate::observe::by_name::HoldTag;
-use crate::protocol::hold::{HoldState, Loss, Step};
+use crate::protocol::hold::{HoldState, HoldStep, Loss};
 use crate::protocol::schedule::Schedule;
 use crate::util::clock::Timestamp;
 use crate::util::invariant::invariant;
@@ -120,12 +120,12 @@ impl Watchdog {
                 act(Due::Overlong(watched));
             }
             match watched.hold.step(now) {
-                Step::Lose(loss) => {
+                HoldStep::Lose(loss) => {
                     watched.lease.end(loss);
                     act(Due::Loss(self.holds.remove(&id).expect("it was just found"), loss));
                 }
-                Step::Wait(_) => watched.schedule(id, &mut self.due),
-                Step::Renew => {
+                HoldStep::Wait(_) => watched.schedule(id, &mut self.due),
+                HoldStep::Renew => {
                     watched.schedule(id, &mut self.due);
                     act(Due::Renewal(id, watched));
                 }

@@ -5,7 +5,7 @@ use super::environment::Event;
 use super::messages::{Reply, Request, RequestKind, Response, Route, Sender};
 use super::process::Process;
 use super::{KEY, chance, no_reply};
-use crate::protocol::hold::{Granted, Step};
+use crate::protocol::hold::{Granted, HoldStep};
 use crate::protocol::releases::Release;
 use crate::protocol::waiters::Command;
 use crate::util::clock::Timestamp;
@@ -43,8 +43,8 @@ impl Process {
     pub(super) fn next_due(&self) -> Timestamp {
         let watched = self.holdings().filter(|holding| holding.watched);
         let due = watched.map(|holding| match holding.hold.clone().step(self.now()) {
-            Step::Wait(until) => until,
-            Step::Lose(_) | Step::Renew => Timestamp::ZERO,
+            HoldStep::Wait(until) => until,
+            HoldStep::Lose(_) | HoldStep::Renew => Timestamp::ZERO,
         });
         due.min()
             .unwrap_or(Timestamp::NEVER)
@@ -98,15 +98,15 @@ impl Process {
             }
             let lock = holding.lock.clone();
             match holding.hold.step(now) {
-                Step::Lose(_) => {
+                HoldStep::Lose(_) => {
                     holding.lose();
                     self.waiters.hold_ended(&lock);
                 }
-                Step::Renew => {
+                HoldStep::Renew => {
                     let Some(lease) = holding.hold.next_renewal(now) else { continue };
                     self.send(Route::Driver, Sender::Watchdog(at), lock, RequestKind::Renew(lease));
                 }
-                Step::Wait(_) => {}
+                HoldStep::Wait(_) => {}
             }
         }
     }

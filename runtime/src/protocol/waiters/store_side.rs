@@ -14,7 +14,7 @@ use super::context::{Command, QueueContext};
 use super::environment::Environment;
 use super::waiter_queue::{WaitError, Waiter};
 use crate::backend::{Contended, Lock, Renewal, Renewed, StoreError, StoreErrorKind, StoreResult};
-use crate::protocol::contender::{Cleanup, Contender, Step};
+use crate::protocol::contender::{Cleanup, Contender, ContenderStep};
 use crate::protocol::hold::Granted;
 use crate::protocol::offer::{Offer, ProcessTurn};
 use crate::util::backoff::Chance;
@@ -220,15 +220,15 @@ impl<E: Environment> QueueContext<E> {
         let Some(contender) = &mut contention.contender else { return };
         let lock = contender.lock().clone();
         let command = match contender.step(now, wanted) {
-            Step::Contend(lease) => {
+            ContenderStep::Contend(lease) => {
                 contention.last_companion = None;
                 Command::Contend { lock, lease }
             }
-            Step::Confirm(lease) => {
+            ContenderStep::Confirm(lease) => {
                 let companions = self.companions(contention, &lock);
                 Command::Confirm { lock, lease, companions }
             }
-            Step::GiveUp(cleanup) => {
+            ContenderStep::GiveUp(cleanup) => {
                 let lease = contender.lease();
                 // A waiter may time out before the next contender has an answer.
                 if let Some(holder) = contender.holder().cloned() {
@@ -237,7 +237,7 @@ impl<E: Environment> QueueContext<E> {
                 contention.give_up_contender();
                 Command::GiveUp { lock, lease, cleanup }
             }
-            Step::Wait(_) => return,
+            ContenderStep::Wait(_) => return,
         };
         self.commands.push(command);
     }
