@@ -60,13 +60,13 @@ pub(crate) fn lock(plan: &Plan, site: &Site<'_>) -> TokenStream {
     let takes_refusal = plan.fallback_needs(site.params);
     let acquire = acquire(plan, site.params);
     let body = body(plan, site, &output, takes_refusal);
-    let slot = plan
+    let cell = plan
         .guard
         .as_ref()
-        .map(|_| quote_spanned!(Span::mixed_site()=> let __held = __acquire.slot();));
+        .map(|_| quote_spanned!(Span::mixed_site()=> let __held = __acquire.held_cell();));
     let refusal = takes_refusal
         .then(|| quote_spanned!(Span::mixed_site()=> let __refusal = __acquire.refusal();));
-    let mutability = (slot.is_some() || refusal.is_some()).then(|| quote!(mut));
+    let mutability = (cell.is_some() || refusal.is_some()).then(|| quote!(mut));
     let run = match plan.kind {
         Kind::Async if site.is_send => quote_spanned! {Span::mixed_site()=>
             let __body = #body;
@@ -77,7 +77,7 @@ pub(crate) fn lock(plan: &Plan, site: &Site<'_>) -> TokenStream {
     };
     let locked = quote_spanned! {Span::mixed_site()=>
         let #mutability __acquire = #acquire;
-        #slot
+        #cell
         #refusal
         #run
     };

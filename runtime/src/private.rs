@@ -30,9 +30,9 @@ pub use crate::backend::postgres::PostgresProbe;
 #[cfg(feature = "redis")]
 pub use crate::backend::redis::ExaminedServer;
 pub use crate::call::acquire::Acquire;
+pub use crate::call::cells::{HeldCell, RefusalCell};
 pub use crate::call::entries::Entries;
 pub use crate::call::future::{Failure, Locked, Running, RunningNotSend, Stage};
-pub use crate::call::slots::{HeldSlot, RefusalSlot};
 pub use crate::client::default_client;
 #[cfg(feature = "redis")]
 pub use crate::client::doctor::redis_servers;

@@ -6,11 +6,11 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use super::cells::{Cells, HeldCell, RefusalCell};
 use super::deadlock_hint::name_held_keys;
 use super::entries::Entries;
 use super::failed::FailedCall;
 use super::request::{Begun, NamedKey, Request, Waiting, yield_and_refuse};
-use super::slots::{HeldSlot, RefusalSlot, Slots};
 use crate::error::LockError;
 use crate::observe::name::Name;
 use crate::observe::telemetry;
@@ -24,7 +24,7 @@ use crate::util::polling::polled_after_end;
 pub struct Acquire {
     state: RequestState,
     on_unavailable: OnUnavailable,
-    slots: Slots,
+    cells: Cells,
 }
 
 /// The behaviour of a call when its store is unavailable.
@@ -72,15 +72,15 @@ impl Acquire {
         Self::new(Request::Unlocked)
     }
 
-    /// Returns the slot from which the body reads its lock.
-    pub fn slot(&mut self) -> HeldSlot {
-        self.slots.held()
+    /// Returns the cell from which the body reads its lock.
+    pub fn held_cell(&mut self) -> HeldCell {
+        self.cells.held()
     }
 
-    /// Passes a refusal to the body, which must check the returned slot before it does anything
+    /// Passes a refusal to the body, which must check the returned cell before it does anything
     /// else.
-    pub fn refusal(&mut self) -> RefusalSlot {
-        self.slots.refusal()
+    pub fn refusal(&mut self) -> RefusalCell {
+        self.cells.refusal()
     }
 
     pub(crate) fn on_unavailable(self, on_unavailable: OnUnavailable) -> Self {
@@ -91,7 +91,7 @@ impl Acquire {
         Self {
             state: RequestState::NotBegun(request),
             on_unavailable: OnUnavailable::Error,
-            slots: Slots::default(),
+            cells: Cells::default(),
         }
     }
 
@@ -108,7 +108,7 @@ impl Acquire {
             entries.give_up_min_hold();
             return self.refuse(error.into());
         }
-        self.slots.tell(&entries);
+        self.cells.tell(&entries);
         Ok(entries)
     }
 
@@ -118,7 +118,7 @@ impl Acquire {
         if !entries.is_empty() {
             body_start::note();
         }
-        self.slots.tell(&entries);
+        self.cells.tell(&entries);
         entries
     }
 
@@ -138,7 +138,7 @@ impl Acquire {
         attempt.refused(&error);
         warn_if_cut_short(&error);
         // The body runs without the lock, but only to call its fallback.
-        self.slots.refuse(error).map(|()| Entries::none())
+        self.cells.refuse(error).map(|()| Entries::none())
     }
 }
 

@@ -1,6 +1,7 @@
 //! One locked call, from its first poll to its release.
 
 pub(crate) mod acquire;
+pub(crate) mod cells;
 mod deadlock_hint;
 pub(crate) mod entries;
 mod failed;
@@ -9,4 +10,3 @@ mod gather;
 pub(crate) mod guard;
 mod nested;
 pub(crate) mod request;
-pub(crate) mod slots;

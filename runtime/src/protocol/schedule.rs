@@ -6,7 +6,7 @@ use std::mem;
 use crate::util::clock::Timestamp;
 use crate::util::invariant::invariant;
 
-/// Tracks which key is due next. The caller stores a [`Timestamp`] for each key, its slot, which
+/// Tracks which key is due next. The caller stores a [`Timestamp`] for each key, `due_at`, which
 /// `set` keeps up to date and uses to find the key's entry.
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct Schedule<K> {
@@ -21,12 +21,12 @@ impl<K: Ord> Schedule<K> {
         Self { first: None, later: BTreeSet::new() }
     }
 
-    /// Moves `key` from `slot`, its current time, to `at`. Keys that are never due are not stored.
-    pub(crate) fn set(&mut self, slot: &mut Timestamp, key: K, at: Timestamp) {
-        if *slot == at {
+    /// Moves `key` from `due_at`, its current time, to `at`. Keys that are never due are not stored.
+    pub(crate) fn set(&mut self, due_at: &mut Timestamp, key: K, at: Timestamp) {
+        if *due_at == at {
             return;
         }
-        let entry = (mem::replace(slot, at), key);
+        let entry = (mem::replace(due_at, at), key);
         if self.first.as_ref() == Some(&entry) {
             self.take_first();
         } else if entry.0 != Timestamp::NEVER {
@@ -38,7 +38,7 @@ impl<K: Ord> Schedule<K> {
         }
     }
 
-    /// Removes one key that is due at `now`. The caller must set its slot to [`Timestamp::NEVER`].
+    /// Removes one key that is due at `now`. The caller must set its `due_at` to [`Timestamp::NEVER`].
     pub(crate) fn pop(&mut self, now: Timestamp) -> Option<K> {
         if self.next() > now { None } else { self.take_first() }
     }
@@ -71,21 +71,21 @@ mod tests {
 
     const TIMES: [Timestamp; 3] = [Timestamp::ZERO, Timestamp::from_nanos(1), Timestamp::NEVER];
 
-    /// Compares `schedule` with its `slots`, now and after every sequence of up to `moves` moves.
-    fn check(schedule: &Schedule<usize>, slots: [Timestamp; 3], moves: u32) {
-        assert_eq!(Some(schedule.next()), slots.into_iter().min());
+    /// Compares `schedule` with its `due_times`, now and after every sequence of up to `moves` moves.
+    fn check(schedule: &Schedule<usize>, due_times: [Timestamp; 3], moves: u32) {
+        assert_eq!(Some(schedule.next()), due_times.into_iter().min());
         let mut drained = schedule.clone();
         for now in &TIMES[..2] {
             let popped: Vec<_> = std::iter::from_fn(|| drained.pop(*now)).collect();
-            let due: Vec<_> = (0..slots.len()).filter(|key| slots[*key] == *now).collect();
-            assert_eq!(popped, due, "{slots:?}");
+            let due: Vec<_> = (0..due_times.len()).filter(|key| due_times[*key] == *now).collect();
+            assert_eq!(popped, due, "{due_times:?}");
         }
         let Some(moves) = moves.checked_sub(1) else { return };
-        for key in 0..slots.len() {
+        for key in 0..due_times.len() {
             for at in TIMES {
-                let (mut schedule, mut slots) = (schedule.clone(), slots);
-                schedule.set(&mut slots[key], key, at);
-                check(&schedule, slots, moves);
+                let (mut schedule, mut due_times) = (schedule.clone(), due_times);
+                schedule.set(&mut due_times[key], key, at);
+                check(&schedule, due_times, moves);
             }
         }
     }

@@ -22,9 +22,9 @@ pub(crate) trait Pooled: Clone + Send + Sync + 'static {
 }
 
 /// Connections `C` by keys `K`.
-pub(crate) struct Pool<K, C, E>(Mutex<HashMap<K, Slot<C, E>>>);
+pub(crate) struct Pool<K, C, E>(Mutex<HashMap<K, PoolEntry<C, E>>>);
 
-enum Slot<C, E> {
+enum PoolEntry<C, E> {
     Open(C),
     Opening(Attempt<Result<C, E>>),
 }
@@ -40,7 +40,7 @@ where
     /// The connection, if it is open.
     pub(crate) fn get(&self, key: &K) -> Option<C> {
         match self.0.lock().get(key)? {
-            Slot::Open(connection) if connection.is_open() => Some(connection.clone()),
+            PoolEntry::Open(connection) if connection.is_open() => Some(connection.clone()),
             _ => None,
         }
     }
@@ -72,24 +72,24 @@ where
     /// The caller drops the connection, because its `Drop` may lock this pool.
     #[must_use]
     pub(crate) fn remove(&self, key: &K, is_target: impl FnOnce(&C) -> bool) -> Option<C> {
-        let mut slots = self.0.lock();
-        match slots.get(key)? {
-            Slot::Open(connection) if is_target(connection) => {}
+        let mut entries = self.0.lock();
+        match entries.get(key)? {
+            PoolEntry::Open(connection) if is_target(connection) => {}
             _ => return None,
         }
-        match slots.remove(key)? {
-            Slot::Open(connection) => Some(connection),
-            Slot::Opening(_) => None,
+        match entries.remove(key)? {
+            PoolEntry::Open(connection) => Some(connection),
+            PoolEntry::Opening(_) => None,
         }
     }
 
     /// All connections that were opened and not removed.
     #[cfg(feature = "cluster")]
     pub(crate) fn opened(&self) -> Vec<(K, C)> {
-        let slots = self.0.lock();
-        let opened = slots.iter().filter_map(|(key, slot)| match slot {
-            Slot::Open(connection) => Some((key.clone(), connection.clone())),
-            Slot::Opening(_) => None,
+        let entries = self.0.lock();
+        let opened = entries.iter().filter_map(|(key, entry)| match entry {
+            PoolEntry::Open(connection) => Some((key.clone(), connection.clone())),
+            PoolEntry::Opening(_) => None,
         });
         opened.collect()
     }
@@ -101,17 +101,17 @@ where
     }
 
     fn join(self: &Arc<Self>, key: K, open: impl FnOnce() -> Opening<C, E>) -> Lookup<C, E> {
-        let mut slots = self.0.lock();
-        match slots.get(&key) {
-            Some(Slot::Open(connection)) if connection.is_open() => {
+        let mut entries = self.0.lock();
+        match entries.get(&key) {
+            Some(PoolEntry::Open(connection)) if connection.is_open() => {
                 return Lookup::Open(connection.clone());
             }
-            Some(Slot::Opening(attempt)) => return Lookup::Opening(attempt.clone()),
+            Some(PoolEntry::Opening(attempt)) => return Lookup::Opening(attempt.clone()),
             _ => {}
         }
         let (report, attempt) = Attempt::new();
-        let closed = slots.insert(key.clone(), Slot::Opening(attempt.clone()));
-        drop(slots);
+        let closed = entries.insert(key.clone(), PoolEntry::Opening(attempt.clone()));
+        drop(entries);
         let reservation = Reservation { pool: Arc::downgrade(self), key, attempt: attempt.clone() };
         let opening = open();
         let work = Box::pin(async move {
@@ -130,7 +130,7 @@ enum Lookup<C, E> {
     First(Attempt<Result<C, E>>, BoxFuture<'static, ()>),
 }
 
-/// Reserves a slot for an attempt. Frees the slot if dropped unfilled, as at runtime shutdown.
+/// Reserves an entry for an attempt. Frees the entry if dropped unfilled, as at runtime shutdown.
 struct Reservation<K, C, E>
 where
     K: Clone + Eq + Hash + Send + 'static,
@@ -150,14 +150,14 @@ where
 {
     fn fill(self, outcome: Result<C, E>, report: Report<Result<C, E>>) {
         if let Some(pool) = self.pool.upgrade() {
-            let mut slots = pool.0.lock();
-            // Free the slot before waking the callers, so that a retry starts a new attempt.
-            slots.remove(&self.key);
+            let mut entries = pool.0.lock();
+            // Free the entry before waking the callers, so that a retry starts a new attempt.
+            entries.remove(&self.key);
             if let Ok(connection) = &outcome
                 && connection.is_open()
             {
-                // A connection that closes after this check finds its slot and can remove it.
-                slots.insert(self.key.clone(), Slot::Open(connection.clone()));
+                // A connection that closes after this check finds its entry and can remove it.
+                entries.insert(self.key.clone(), PoolEntry::Open(connection.clone()));
             }
         }
         report.tell(outcome);
@@ -172,11 +172,11 @@ where
 {
     fn drop(&mut self) {
         let Some(pool) = self.pool.upgrade() else { return };
-        let mut slots = pool.0.lock();
-        if let Some(Slot::Opening(attempt)) = slots.get(&self.key)
+        let mut entries = pool.0.lock();
+        if let Some(PoolEntry::Opening(attempt)) = entries.get(&self.key)
             && attempt.is_same_as(&self.attempt)
         {
-            slots.remove(&self.key);
+            entries.remove(&self.key);
         }
     }
 }
@@ -189,8 +189,8 @@ impl<K, C, E> Default for Pool<K, C, E> {
 
 impl<K: fmt::Debug, C, E> fmt::Debug for Pool<K, C, E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let slots = self.0.lock();
-        f.debug_set().entries(slots.keys()).finish()
+        let entries = self.0.lock();
+        f.debug_set().entries(entries.keys()).finish()
     }
 }
 
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn attempt_that_ends_with_its_runtime_frees_its_slot() {
+    fn attempt_that_ends_with_its_runtime_frees_its_entry() {
         let doors: Doors = Arc::default();
         let runtime = || Builder::new_current_thread().build().unwrap();
         let ending = runtime();

@@ -1,4 +1,4 @@
-//! Slots that pass the outcome of an acquire to a body, which is created before the acquire.
+//! Cells that pass the outcome of an acquire to a body, which is created before the acquire.
 
 use std::sync::{Arc, OnceLock};
 
@@ -9,25 +9,25 @@ use crate::util::mutex::Mutex;
 
 /// Passes the acquired lock to the body.
 #[derive(Debug)]
-pub struct HeldSlot(Arc<OnceLock<HeldLock>>);
+pub struct HeldCell(Arc<OnceLock<HeldLock>>);
 
 /// Passes the error of a refused lock to a body that calls the fallback itself.
 #[derive(Debug)]
-pub struct RefusalSlot(Arc<Mutex<Option<LockError>>>);
+pub struct RefusalCell(Arc<Mutex<Option<LockError>>>);
 
-/// The writing ends of the slots that the body has asked for.
+/// The writing ends of the cells that the body has asked for.
 #[derive(Debug, Default)]
-pub(crate) struct Slots {
+pub(crate) struct Cells {
     held: Option<Arc<OnceLock<HeldLock>>>,
     refusal: Option<Arc<Mutex<Option<LockError>>>>,
 }
 
-impl HeldSlot {
+impl HeldCell {
     /// The lock that the body runs under.
     ///
     /// # Panics
     ///
-    /// If the slot is empty. For a body that may run unlocked, the macros call
+    /// If the cell is empty. For a body that may run unlocked, the macros call
     /// [`held_if_locked`](Self::held_if_locked).
     #[must_use]
     pub fn held(self) -> HeldLock {
@@ -41,7 +41,7 @@ impl HeldSlot {
     }
 }
 
-impl RefusalSlot {
+impl RefusalCell {
     /// The error, if the lock was refused. The body must then only call its fallback.
     #[must_use]
     pub fn take(self) -> Option<LockError> {
@@ -49,26 +49,26 @@ impl RefusalSlot {
     }
 }
 
-impl Slots {
-    pub(crate) fn held(&mut self) -> HeldSlot {
-        HeldSlot(Arc::clone(self.held.get_or_insert_default()))
+impl Cells {
+    pub(crate) fn held(&mut self) -> HeldCell {
+        HeldCell(Arc::clone(self.held.get_or_insert_default()))
     }
 
-    pub(crate) fn refusal(&mut self) -> RefusalSlot {
-        RefusalSlot(Arc::clone(self.refusal.get_or_insert_default()))
+    pub(crate) fn refusal(&mut self) -> RefusalCell {
+        RefusalCell(Arc::clone(self.refusal.get_or_insert_default()))
     }
 
     /// Tells the body of its lock.
     pub(crate) fn tell(&self, entries: &Entries) {
-        if let Some(slot) = &self.held
+        if let Some(cell) = &self.held
             && let Some(held) = entries.held_if_locked()
         {
-            // An acquire finishes once, so the slot is empty.
-            let _ = slot.set(held);
+            // An acquire finishes once, so the cell is empty.
+            let _ = cell.set(held);
         }
     }
 
-    /// Passes the error to the body, or returns it if the body has no slot for it.
+    /// Passes the error to the body, or returns it if the body has no cell for it.
     pub(crate) fn refuse(&self, error: LockError) -> Result<(), LockError> {
         let Some(refusal) = &self.refusal else { return Err(error) };
         *refusal.lock() = Some(error);
