@@ -12,8 +12,8 @@ use crate::observe::telemetry;
 /// Runs beside the job's timer, which a long run holds up.
 pub(super) async fn tell(runner: &Runner) -> Infallible {
     let now = runner.now();
-    if let Some(slot) = runner.timetable.left_at(now).next() {
-        telemetry::job_started(&runner.key, slot.tick, slot.tick.saturating_sub(now));
+    if let Some(window) = runner.timetable.left_at(now).next() {
+        telemetry::job_started(&runner.key, window.tick, window.tick.saturating_sub(now));
     }
     let keep_gauges = async {
         loop {

@@ -1,8 +1,8 @@
 //! One tick on one instance: claim it, take the job's lock, check the time, work.
 //!
-//! Invariant: a run begins only under its tick's claim and before its slot is over, and the claim
-//! outlasts the slot by [`CLOCK_MARGIN`]. So whoever gets the claim after it has expired finds the
-//! slot over, unless its clock is that far behind the first claimer's.
+//! Invariant: a run begins only under its tick's claim and before its window is over, and the claim
+//! outlasts the window by [`CLOCK_MARGIN`]. So whoever gets the claim after it has expired finds the
+//! window over, unless its clock is that far behind the first claimer's.
 
 use std::convert::Infallible;
 use std::future::{Future, pending};
@@ -12,7 +12,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tokio::time::{Instant, sleep};
 
-use super::schedule::{Slot, Timetable};
+use super::schedule::{StartWindow, Timetable};
 use super::tick::{Tick, TickOutcome};
 use crate::call::guard::LockGuard;
 use crate::client::drain::Admission;
@@ -85,7 +85,7 @@ impl Runner {
     /// Runs `work` if the tick is this instance's, and reports what became of it.
     pub(super) async fn try_tick<F, W>(
         &self,
-        slot: Slot,
+        window: StartWindow,
         mut admission: Admission<'_>,
         work: F,
     ) -> Result<TickOutcome, LockError>
@@ -93,36 +93,36 @@ impl Runner {
         F: FnOnce(Tick) -> W,
         W: Future<Output: WorkOutput>,
     {
-        let taken = self.locks.until_shutdown(self.take(slot)).await;
+        let taken = self.locks.until_shutdown(self.take(window)).await;
         let guard = match taken.unwrap_or_else(|error| Err(error.into())) {
             Ok(guard) => guard,
-            Err(skip) => return self.report_skip(slot, skip),
+            Err(skip) => return self.report_skip(window, skip),
         };
         admission.got_lock();
-        let tick = Tick { held: HeldLock::clone(&guard), instant: UNIX_EPOCH + slot.tick };
+        let tick = Tick { held: HeldLock::clone(&guard), instant: UNIX_EPOCH + window.tick };
         let mut has_begun = false;
         let in_time = async {
             // The process may have been frozen at any point up to here.
-            has_begun = !slot.is_over(self.now());
+            has_begun = !window.is_over(self.now());
             if has_begun { work(tick).await.failure() } else { None }
         };
         let began_at = Instant::now();
         let ending = tokio::select! {
             biased;
             ending = perform(&guard, in_time) => ending,
-            never = self.warn_if_hanging(slot) => match never {},
+            never = self.warn_if_hanging(window) => match never {},
         };
         self.note_run(began_at.elapsed());
         let outcome = match ending {
-            Ending::Stopped(error) if !has_begun => self.report_skip(slot, error.into()),
-            _ if !has_begun => self.report_skip(slot, Skip::Late),
-            Ending::Failed(failure) => Ok(self.report(slot, TickOutcome::Failed, &failure)),
+            Ending::Stopped(error) if !has_begun => self.report_skip(window, error.into()),
+            _ if !has_begun => self.report_skip(window, Skip::Late),
+            Ending::Failed(failure) => Ok(self.report(window, TickOutcome::Failed, &failure)),
             Ending::Returned => {
-                self.meter.set_success(slot.tick);
-                Ok(self.report(slot, TickOutcome::Done, ""))
+                self.meter.set_success(window.tick);
+                Ok(self.report(window, TickOutcome::Done, ""))
             }
             Ending::Stopped(error) => {
-                Ok(self.report(slot, TickOutcome::Failed, &error.to_string()))
+                Ok(self.report(window, TickOutcome::Failed, &error.to_string()))
             }
         };
         // Only `strict` makes this fail, with a loss that is logged and counted as any other.
@@ -130,8 +130,8 @@ impl Runner {
         outcome
     }
 
-    /// Reports `count` ticks from `first` on, whose slots passed while this instance was held up.
-    pub(super) fn report_missed(&self, first: Slot, count: usize, outcome: TickOutcome) {
+    /// Reports `count` ticks from `first` on, whose windows passed while this instance was held up.
+    pub(super) fn report_missed(&self, first: StartWindow, count: usize, outcome: TickOutcome) {
         self.meter.count(outcome.label(), count);
         telemetry::ticks_missed(&self.key, first.tick, count, outcome.label());
     }
@@ -147,15 +147,15 @@ impl Runner {
         Ok(())
     }
 
-    /// Runs beside the work of `slot`. Without `max_hold`, a run that hangs stops the job, and only
+    /// Runs beside the work of `window`. Without `max_hold`, a run that hangs stops the job, and only
     /// another instance would log that.
-    async fn warn_if_hanging(&self, slot: Slot) -> Infallible {
+    async fn warn_if_hanging(&self, window: StartWindow) -> Infallible {
         let is_unlimited = self.request.settings().is_ok_and(|it| it.max_hold().is_none());
-        if is_unlimited && let Some(next) = self.timetable.schedule.after(slot.tick) {
+        if is_unlimited && let Some(next) = self.timetable.schedule.after(window.tick) {
             // A whole period from now, since the next tick of a run that catches up may have passed.
-            let limit = (next - slot.tick).max(*self.longest_run.lock() * 2);
+            let limit = (next - window.tick).max(*self.longest_run.lock() * 2);
             sleep(limit).await;
-            telemetry::run_may_hang(&self.key, slot.tick, limit);
+            telemetry::run_may_hang(&self.key, window.tick, limit);
         }
         pending().await
     }
@@ -166,23 +166,23 @@ impl Runner {
     }
 
     /// Claims the tick, and then waits for the job's own lock.
-    async fn take(&self, slot: Slot) -> Result<LockGuard, Skip> {
+    async fn take(&self, window: StartWindow) -> Result<LockGuard, Skip> {
         // A drain lets an attempt finish, since the store may have granted it, but begins no other.
         let mut is_first = true;
-        self.retry(slot, |left| {
+        self.retry(window, |left| {
             let may_ask = mem::take(&mut is_first) || !self.locks.is_draining();
-            async move { if may_ask { self.claim(slot, left).await } else { Err(Skip::Draining) } }
+            async move { if may_ask { self.claim(window, left).await } else { Err(Skip::Draining) } }
         })
         .await?;
-        self.retry(slot, |left| async move {
+        self.retry(window, |left| async move {
             Ok(self.request.clone().wait(left.max(SHORTEST_WAIT)).acquire().await?)
         })
         .await
     }
 
-    async fn claim(&self, slot: Slot, left: Duration) -> Result<(), Skip> {
-        let key = self.claim_key(slot.tick);
-        let request = self.claim_request(key.clone()).min_hold(slot.max_lateness + CLOCK_MARGIN);
+    async fn claim(&self, window: StartWindow, left: Duration) -> Result<(), Skip> {
+        let key = self.claim_key(window.tick);
+        let request = self.claim_request(key.clone()).min_hold(window.max_lateness + CLOCK_MARGIN);
         // The guard is dropped at once: the key stays for its `min_hold`, whatever this process does.
         if request.retry_errors(left).try_acquire().await?.is_some() {
             return Ok(());
@@ -198,10 +198,10 @@ impl Runner {
         Err(LockError::new(LockErrorKind::Backend, text).into())
     }
 
-    /// Repeats `attempt` while it may yet succeed within `slot`. It is given the time that is left.
+    /// Repeats `attempt` while it may yet succeed within `window`. It is given the time that is left.
     async fn retry<T, A>(
         &self,
-        slot: Slot,
+        window: StartWindow,
         mut attempt: impl FnMut(Duration) -> A,
     ) -> Result<T, Skip>
     where
@@ -211,7 +211,7 @@ impl Runner {
         let mut last_error = None;
         loop {
             // A clock that is set back must not make this wait for longer.
-            let left = slot.left(self.now()).min(slot.max_lateness);
+            let left = window.left(self.now()).min(window.max_lateness);
             if left.is_zero() {
                 return Err(last_error.map_or(Skip::Late, Skip::Error));
             }
@@ -227,7 +227,7 @@ impl Runner {
             };
             let pause = backoff::pause(failures, FIRST_PAUSE, LONGEST_PAUSE, Chance::roll());
             failures = failures.saturating_add(1);
-            sleep(pause.min(slot.left(self.now()))).await;
+            sleep(pause.min(window.left(self.now()))).await;
         }
     }
 
@@ -242,21 +242,25 @@ impl Runner {
     }
 
     /// Fails with an error that the next tick may well meet again.
-    pub(super) fn report_skip(&self, slot: Slot, skip: Skip) -> Result<TickOutcome, LockError> {
+    pub(super) fn report_skip(
+        &self,
+        window: StartWindow,
+        skip: Skip,
+    ) -> Result<TickOutcome, LockError> {
         let error = match skip {
             Skip::Draining => {
-                return Ok(self.report(slot, TickOutcome::ShutDown, "the client is draining"));
+                return Ok(self.report(window, TickOutcome::ShutDown, "the client is draining"));
             }
-            Skip::Elsewhere => return Ok(self.report(slot, TickOutcome::Elsewhere, "")),
+            Skip::Elsewhere => return Ok(self.report(window, TickOutcome::Elsewhere, "")),
             Skip::Error(error) => error,
             Skip::Late => {
-                return Ok(self.report(slot, TickOutcome::Late, "max_lateness has passed"));
+                return Ok(self.report(window, TickOutcome::Late, "max_lateness has passed"));
             }
         };
         let outcome = match error.kind() {
             LockErrorKind::Backend if error.is_retryable() => TickOutcome::Unreachable,
             LockErrorKind::Backend => {
-                self.report(slot, TickOutcome::Unreachable, &error.to_string());
+                self.report(window, TickOutcome::Unreachable, &error.to_string());
                 return Err(error);
             }
             // The process stood still between the grant and the work.
@@ -267,11 +271,11 @@ impl Runner {
             LockErrorKind::Timeout => TickOutcome::Overlap,
             _ => return Err(error),
         };
-        Ok(self.report(slot, outcome, &error.to_string()))
+        Ok(self.report(window, outcome, &error.to_string()))
     }
 
-    fn report(&self, slot: Slot, outcome: TickOutcome, reason: &str) -> TickOutcome {
-        let (key, tick, label) = (&self.key, slot.tick, outcome.label());
+    fn report(&self, window: StartWindow, outcome: TickOutcome, reason: &str) -> TickOutcome {
+        let (key, tick, label) = (&self.key, window.tick, outcome.label());
         self.meter.count(label, 1);
         match outcome {
             TickOutcome::Done | TickOutcome::Elsewhere => telemetry::tick_served(key, tick, label),

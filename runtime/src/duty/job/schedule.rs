@@ -27,7 +27,7 @@ pub(super) struct Timetable {
 
 /// The time in which the run of one tick may begin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Slot {
+pub(super) struct StartWindow {
     pub(super) tick: Duration,
     pub(super) max_lateness: Duration,
 }
@@ -91,26 +91,26 @@ impl Timetable {
         Ok(Self { schedule, max_lateness })
     }
 
-    /// The slots of the ticks that are later than `time`.
-    pub(super) fn after(&self, time: Duration) -> impl Iterator<Item = Slot> {
+    /// The windows of the ticks that are later than `time`.
+    pub(super) fn after(&self, time: Duration) -> impl Iterator<Item = StartWindow> {
         let ticks = iter::successors(self.schedule.after(time), |tick| self.schedule.after(*tick));
         let mut ticks = ticks.peekable();
         iter::from_fn(move || {
             let tick = ticks.next()?;
             let half_way = ticks.peek().map_or(Duration::MAX, |next| (*next - tick) / 2);
             let default = half_way.min(LONGEST_DEFAULT_LATENESS);
-            Some(Slot { tick, max_lateness: self.max_lateness.unwrap_or(default) })
+            Some(StartWindow { tick, max_lateness: self.max_lateness.unwrap_or(default) })
         })
     }
 
-    /// The slots that are not over at `now`.
-    pub(super) fn left_at(&self, now: Duration) -> impl Iterator<Item = Slot> {
+    /// The windows that are not over at `now`.
+    pub(super) fn left_at(&self, now: Duration) -> impl Iterator<Item = StartWindow> {
         let longest = self.max_lateness.unwrap_or(LONGEST_DEFAULT_LATENESS);
-        self.after(now.saturating_sub(longest)).skip_while(move |slot| slot.is_over(now))
+        self.after(now.saturating_sub(longest)).skip_while(move |window| window.is_over(now))
     }
 }
 
-impl Slot {
+impl StartWindow {
     /// For how long after `now` the run may still begin.
     pub(super) fn left(self, now: Duration) -> Duration {
         self.tick.saturating_add(self.max_lateness).saturating_sub(now)
@@ -143,8 +143,8 @@ mod tests {
     fn first_left(period: u64, max_lateness: Option<u64>, now: u64) -> (u64, u64) {
         let schedule = Schedule::every(Duration::from_secs(period)).unwrap();
         let timetable = Timetable::new(schedule, max_lateness.map(Duration::from_secs)).unwrap();
-        let slot = timetable.left_at(Duration::from_secs(now)).next().unwrap();
-        (slot.tick.as_secs(), slot.max_lateness.as_secs())
+        let window = timetable.left_at(Duration::from_secs(now)).next().unwrap();
+        (window.tick.as_secs(), window.max_lateness.as_secs())
     }
 
     #[test]

@@ -27,29 +27,29 @@ where
     let mut last_tried = Duration::ZERO;
     // Why this instance was not looking at the clock, if it turns out to have missed ticks.
     let mut absence = TickOutcome::Late;
-    while let Some(slot) = next {
+    while let Some(window) = next {
         let now = runner.now();
         let set_back = looked_at.saturating_sub(now);
         looked_at = now;
         if set_back > CLOCK_MARGIN {
             telemetry::clock_set_back(&runner.key, set_back);
             // The claims of the ticks that were tried may have expired, so none is tried again.
-            next = timetable.left_at(now).next().filter(|slot| slot.tick > last_tried);
+            next = timetable.left_at(now).next().filter(|window| window.tick > last_tried);
             next = next.or_else(|| timetable.after(last_tried).next());
-        } else if now + PROBE_MARGIN < slot.tick && runner.refusals.go_on() {
+        } else if now + PROBE_MARGIN < window.tick && runner.refusals.go_on() {
             // The next tick may be a day away, and could not tell whether the refusals ever stopped.
             runner.locks.until_drain(runner.probe()).await??;
             runner.locks.until_drain(sleep(LONGEST_SLEEP)).await?;
-        } else if now < slot.tick {
-            runner.locks.until_drain(sleep((slot.tick - now).min(LONGEST_SLEEP))).await?;
+        } else if now < window.tick {
+            runner.locks.until_drain(sleep((window.tick - now).min(LONGEST_SLEEP))).await?;
             absence = TickOutcome::Late;
-        } else if slot.is_over(now) {
-            let later = timetable.after(slot.tick).take_while(|slot| slot.is_over(now));
-            runner.report_missed(slot, 1 + later.take(MAX_COUNTED).count(), absence);
+        } else if window.is_over(now) {
+            let later = timetable.after(window.tick).take_while(|window| window.is_over(now));
+            runner.report_missed(window, 1 + later.take(MAX_COUNTED).count(), absence);
             next = timetable.left_at(now).next();
         } else {
             let admission = runner.locks.admit_tick()?;
-            let outcome = match runner.try_tick(slot, admission, &mut work).await {
+            let outcome = match runner.try_tick(window, admission, &mut work).await {
                 Err(error) if runner.refusals.may_pass(&runner.locks, &error) => {
                     TickOutcome::Unreachable
                 }
@@ -63,8 +63,8 @@ where
                 TickOutcome::ShutDown => return Ok(()),
                 TickOutcome::Unreachable => TickOutcome::Unreachable,
             };
-            last_tried = slot.tick;
-            next = timetable.after(slot.tick).next();
+            last_tried = window.tick;
+            next = timetable.after(window.tick).next();
         }
     }
     Ok(())
@@ -77,18 +77,18 @@ where
     W: Future<Output: WorkOutput>,
 {
     let now = runner.now();
-    let due = runner.timetable.left_at(now).take_while(|slot| slot.tick <= now + MAX_EARLINESS);
-    let Some(slot) = due.min_by_key(|slot| slot.tick.abs_diff(now)) else {
+    let due = runner.timetable.left_at(now).take_while(|window| window.tick <= now + MAX_EARLINESS);
+    let Some(window) = due.min_by_key(|window| window.tick.abs_diff(now)) else {
         runner.show_ticks();
         runner.meter.count(TickOutcome::Late.label(), 1);
         telemetry::no_tick_due(&runner.key);
         return Ok(TickOutcome::Late);
     };
-    sleep(slot.tick.saturating_sub(now)).await;
+    sleep(window.tick.saturating_sub(now)).await;
     runner.show_ticks();
     match runner.locks.admit_tick() {
-        Ok(admission) => runner.try_tick(slot, admission, work).await,
-        Err(error) => runner.report_skip(slot, error.into()),
+        Ok(admission) => runner.try_tick(window, admission, work).await,
+        Err(error) => runner.report_skip(window, error.into()),
     }
 }
 
