@@ -25,6 +25,10 @@ use crate::util::shown::{OneLine, Quoted};
 /// # Ok(())
 /// # }
 /// ```
+///
+/// [`source()`](Error::source) always returns `None`. The text of the cause, such as an I/O error,
+/// is already part of the message, and a reporter that prints the chain of sources would show it
+/// twice.
 pub struct LockError(Box<Inner>);
 
 struct Inner {

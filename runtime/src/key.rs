@@ -10,7 +10,22 @@ use crate::error::{LockError, LockErrorKind};
 use crate::options::LockOptions;
 use crate::util::shown::Quoted;
 
-/// The key of a lock, and the template that it was made from.
+/// The key of a lock, and the template that it was made from. Calls with the same key exclude each
+/// other.
+///
+/// ```
+/// use distlock::LockKey;
+///
+/// let nightly = LockKey::literal("jobs:nightly");
+/// assert_eq!(nightly.as_str(), "jobs:nightly");
+///
+/// # #[cfg(feature = "macros")] {
+/// let sku_id = 7;
+/// let stock = distlock::lock_key!("stock:<sku_id>");
+/// assert_eq!(stock.as_str(), "stock:7");
+/// assert_eq!(stock.template(), "stock:<sku_id>");
+/// # }
+/// ```
 ///
 /// Made by [`lock_key!`](crate::lock_key), by a [`lock_template!`](crate::lock_template) or,
 /// without placeholders, by [`LockKey::literal`]. An invalid key, such as one with an empty value,

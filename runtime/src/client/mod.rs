@@ -70,6 +70,39 @@ pub use stats::{ClientStats, LockStats};
 /// # Ok(())
 /// # }
 /// ```
+///
+/// # Which method to use
+///
+/// To work under a lock:
+///
+/// | you want to | call |
+/// |---|---|
+/// | lock one key, or several together | [`lock`](Self::lock), [`lock_all`](Self::lock_all) |
+/// | let `#[distributed_lock]` use this client | [`install_default`](Self::install_default), or [`scope_default`](Self::scope_default) in a test |
+/// | run a scheduled job on one instance | [`job`](Self::job) |
+/// | let one instance work while the others stand by | [`leader`](Self::leader) |
+///
+/// To find out who holds a lock. The answer may be outdated when you read it, so decide whether
+/// work may run with [`try_acquire`](LockRequest::try_acquire) instead:
+///
+/// | you want to know | call | asks the store |
+/// |---|---|---|
+/// | whether the calling code runs under this lock | [`holds`](Self::holds) | no |
+/// | what this client holds and waits for | [`held`](Self::held) | no |
+/// | one holder of a key, and its remaining lease | [`holder`](Self::holder) | yes |
+/// | all holders and waiters of a key | [`inspect`](Self::inspect) | yes |
+/// | the holders of all keys with a prefix | [`locks`](Self::locks) | yes |
+/// | whether a key is stuck, or which keys are | [`diagnose`](Self::diagnose), [`survey`](Self::survey) | yes |
+///
+/// To [stop](crate::guide::shutdown). A service needs only `serve`, which takes the other steps for
+/// it:
+///
+/// | you want to | call |
+/// |---|---|
+/// | run a server until a signal, then stop everything within a grace period | [`serve`](Self::serve) |
+/// | start no new job run or leader term, while other calls still get their locks | [`drain`](Self::drain) |
+/// | wait for the job runs that had been claimed before `drain` | [`drained`](Self::drained) |
+/// | refuse new calls, give holders a deadline, and release all locks | [`shutdown`](Self::shutdown) |
 #[derive(Clone)]
 pub struct LockClient(Arc<Handle>);
 

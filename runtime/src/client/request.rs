@@ -18,8 +18,29 @@ use crate::options::{Capacity, LockOptions, OnLost, Release, Settings};
 use crate::scope::held::HeldLock;
 use crate::state::ClientState;
 
-/// A request for a lock. Set its options, then call [`acquire`](Self::acquire),
-/// [`try_acquire`](Self::try_acquire) or [`run`](Self::run).
+/// A request for a lock, from [`LockClient::lock`] or [`LockClient::lock_all`].
+///
+/// ```
+/// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {
+/// use std::time::Duration;
+///
+/// use distlock::{LockClient, LockKey};
+///
+/// let locks = LockClient::in_memory();
+/// let request = locks.lock(LockKey::literal("report")).wait(Duration::from_secs(1));
+/// let outcome = request.run(|_held| async { "written" }).await?;
+/// assert_eq!(outcome, "written");
+/// # Ok(())
+/// # }
+/// ```
+///
+/// Set the request's options, then call one of these methods:
+///
+/// - [`run`](Self::run) runs a closure under the lock. Prefer it: by default, it cancels your code
+///   if the lock is lost.
+/// - [`acquire`](Self::acquire) returns a guard, which holds the lock until you release or drop it.
+///   Your code keeps running if the lock is lost.
+/// - [`try_acquire`](Self::try_acquire) returns a guard too, or `None` instead of waiting.
 #[derive(Clone)]
 #[must_use = "a request does nothing until it is acquired or run"]
 pub struct LockRequest {

@@ -21,6 +21,31 @@ use crate::options::{LockOptions, OnLost, Release};
 
 /// Puts a lock around a route or a service. See [the guide](crate::guide::routes).
 ///
+/// Here, requests for the same `sku_id` run one at a time, across all instances. A request that
+/// cannot get the lock within a second is answered with 423 Locked:
+///
+/// ```
+/// # #[cfg(feature = "axum")] {
+/// use std::time::Duration;
+///
+/// use axum::Router;
+/// use axum::routing::post;
+/// use distlock::LockClient;
+/// use distlock::layer::LockLayer;
+///
+/// async fn buy() -> &'static str {
+///     "sold"
+/// }
+///
+/// let locks = LockClient::in_memory();
+/// let lock = LockLayer::new(&locks, "stock:<sku_id as u64>").wait(Duration::from_secs(1));
+/// let app: Router = Router::new().route("/skus/{sku_id}/buy", post(buy).route_layer(lock));
+/// # }
+/// ```
+///
+/// If the handler reads a request body, add [`buffered`](Self::buffered). Otherwise a slow upload
+/// holds the lock.
+///
 /// Setters never fail. Call [`check`](Self::check) to detect invalid settings; otherwise they make
 /// every locked request fail with 500.
 #[derive(Clone, Debug)]

@@ -29,7 +29,22 @@ mod tick;
 mod timer;
 
 /// A scheduled job, from [`LockClient::job`]: give it a schedule, then [`run`](Self::run) it on
-/// every instance. See [the manual](crate::guide::jobs).
+/// every instance. At each scheduled time, called a *tick*, at most one instance runs the work. See
+/// [the manual](crate::guide::jobs).
+///
+/// ```no_run
+/// # async fn delete_expired_sessions() {}
+/// # async fn demo(locks: distlock::LockClient) -> Result<(), distlock::LockError> {
+/// use std::time::Duration;
+///
+/// use distlock::LockKey;
+///
+/// let job = locks.job(LockKey::literal("jobs:tidy")).every(Duration::from_secs(60));
+/// // Runs until the client drains or shuts down, so a service spawns it.
+/// job.run(|_tick| delete_expired_sessions()).await?;
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Clone)]
 #[must_use = "a job does nothing until it is run"]
 pub struct Job {

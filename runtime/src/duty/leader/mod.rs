@@ -23,6 +23,26 @@ mod state;
 mod term;
 
 /// A candidate in a [leader election](crate::guide::leader), from [`LockClient::leader`].
+///
+/// Run it on every instance. One instance is elected and runs the work, and the others stand by to
+/// take over. The time for which an instance leads is a [`Term`].
+///
+/// ```no_run
+/// # async fn relay_messages() {}
+/// # async fn demo(locks: distlock::LockClient) -> Result<(), distlock::LockError> {
+/// use distlock::LockKey;
+///
+/// let leader = locks.leader(LockKey::literal("leader:relay"));
+/// let leading = leader.run(|term| async move {
+///     tokio::select! {
+///         () = relay_messages() => {}
+///         _ = term.stopping() => {}
+///     }
+/// });
+/// leading.await?;
+/// # Ok(())
+/// # }
+/// ```
 #[must_use = "a leader does nothing until it is run"]
 #[doc(alias("election", "leader election"))]
 pub struct Leader {
