@@ -67,16 +67,16 @@ pub enum LockErrorKind {
     /// The key holds a value that is not a lock (another type, or a string without TTL). It is left
     /// untouched. It may be data, or the lock of another library.
     ForeignValue,
-    /// `max_hold` ran out: the body was cancelled.
+    /// `max_hold` ran out: the locked function was cancelled.
     HoldLimit,
     /// A part of the key is empty, the key is too long, or a layer rejected a request for its key
-    /// or an oversized body. Nothing was sent.
+    /// or an oversized request body. Nothing was sent.
     InvalidKey,
     /// A renewal was not confirmed in time, or the store reports that the caller no longer owns the
     /// lock.
     Lost {
-        /// The body ran to completion (`strict`): its effects happened, but may have overlapped
-        /// with another holder's.
+        /// The locked function ran to completion (`strict`): its effects happened, but may have
+        /// overlapped with another holder's.
         completed: bool,
     },
     /// No default client is installed and the call names none.
@@ -300,7 +300,7 @@ impl LockError {
     /// it is safe to skip the work. This is the case that the attribute's `if_busy` covers.
     ///
     /// True for a `Timeout`, unless `wait` was spent waiting for the store, and for `QueueFull`,
-    /// unless the key's server is [unavailable](crate::guide::waiting#a-timeout-or-an-outage).
+    /// unless the key's server is [unavailable](crate::guide::outages#a-timeout-or-an-outage).
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {
@@ -320,9 +320,9 @@ impl LockError {
         self.0.is_busy
     }
 
-    /// Whether a retry may succeed. True for `Timeout`, `QueueFull`, a `Lost` whose body did not
-    /// complete (except from an `attach` that came too late), and `Backend` unless the failure is
-    /// permanent, such as a wrong password or a missing permission.
+    /// Whether a retry may succeed. True for `Timeout`, `QueueFull`, a `Lost` whose locked function
+    /// did not complete (except from an `attach` that came too late), and `Backend` unless the
+    /// failure is permanent, such as a wrong password or a missing permission.
     #[must_use]
     pub fn is_retryable(&self) -> bool {
         !self.0.is_permanent

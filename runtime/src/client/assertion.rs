@@ -11,7 +11,7 @@ use crate::scope::frame::FrameRef;
 impl LockClient {
     /// Whether the calling code runs under an exclusive lock on `key` that is still valid.
     ///
-    /// Only the call chain counts: the body of a locked function, of
+    /// Only the call chain counts: a function with the attribute, the closure of
     /// [`run`](crate::LockRequest::run), or code run through
     /// [`LockGuard::scope`](crate::LockGuard::scope) or [`LockScope`](crate::LockScope). A lock
     /// that another task holds does not count, nor does merely owning a guard. The store is not

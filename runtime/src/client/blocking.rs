@@ -133,12 +133,12 @@ impl BlockingRequest {
         }
     }
 
-    /// Runs `body` under the lock, and releases it when the body returns or panics.
+    /// Runs `body` under the lock, and releases it when `body` returns or panics.
     ///
     /// # Errors
     ///
     /// The errors of [`acquire`](Self::acquire). With `strict` also `Lost { completed: true }`, in
-    /// place of the body's value.
+    /// place of the closure's value.
     pub fn run<T>(self, body: impl FnOnce(HeldLock) -> T) -> Result<T, LockError> {
         let guard = self.acquire()?;
         let held = guard.held.clone();
@@ -192,7 +192,7 @@ impl fmt::Debug for BlockingGuard {
 
 impl Acquire {
     /// The blocking version of [`run`](Self::run): acquires, runs `body` on the calling thread, and
-    /// releases. The body runs to completion even if the lock is lost.
+    /// releases. The closure runs to completion even if the lock is lost.
     ///
     /// # Errors
     ///

@@ -176,8 +176,8 @@ impl LockClientBuilder {
     /// `ask` and its future **must not block**, because they also run on the thread that renews the
     /// client's locks. Move blocking work to `tokio::task::spawn_blocking`.
     ///
-    /// Defaults to user and password of the URL. [The manual](crate::guide::stores#passwords) has an
-    /// example.
+    /// Defaults to user and password of the URL. [The manual](crate::guide::connecting#passwords)
+    /// has an example.
     pub fn credentials<F, C>(mut self, ask: F) -> Self
     where
         F: Fn() -> C + Send + Sync + 'static,

@@ -50,8 +50,9 @@ impl ForcedUnlock {
 
     /// The rest of the former holder's lease when the call returned: the longest that it can take
     /// to notice the loss. If its client has renewed a lock before, it was notified before the call
-    /// returned, and its body was dropped. Code that cannot be cancelled (under a guard, not async,
-    /// or with [`OnLost::Signal`](crate::OnLost::Signal)) keeps running regardless.
+    /// returned, and its locked function was cancelled. Code that cannot be cancelled (under a
+    /// guard, not async, or with [`OnLost::Signal`](crate::OnLost::Signal)) keeps running
+    /// regardless.
     #[must_use]
     pub fn may_run_for(&self) -> Duration {
         self.may_run_for

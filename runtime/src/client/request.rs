@@ -211,7 +211,7 @@ impl LockRequest {
 
     /// Acquires the lock, waiting for at most `wait`.
     ///
-    /// If the calling body already holds the key, it re-enters the lock without asking the store.
+    /// If the calling code already holds the key, it re-enters the lock without asking the store.
     ///
     /// # Cancel safety
     ///
@@ -222,7 +222,7 @@ impl LockRequest {
     ///
     /// - `Timeout`: `wait` expired before the lock was granted.
     /// - `QueueFull`: `max_waiters` callers of this client are already waiting.
-    /// - `Backend`: the store [did not answer](crate::guide::waiting#a-timeout-or-an-outage), or refused.
+    /// - `Backend`: the store [did not answer](crate::guide::outages#a-timeout-or-an-outage), or refused.
     /// - `ForeignValue`, `InvalidKey`, `Config`: the key or a setting is unusable.
     /// - `ShutDown`, and in a nested call also `Reentrant`, `Lost` or `HoldLimit`.
     ///
@@ -286,20 +286,23 @@ impl LockRequest {
         }
     }
 
-    /// Runs `body` under the lock, and releases it when the body returns, panics or is dropped.
+    /// Runs the closure `body` under the lock, and releases the lock when the closure's future
+    /// completes, panics or is dropped.
     ///
-    /// If the lock is lost while the body runs, the body is dropped and the call returns `Lost`
+    /// If the lock is lost while the future runs, the future is dropped and the call returns `Lost`
     /// (unless [`OnLost::Signal`] is set). With [`Release::Background`] the call does not wait for the
     /// store's answer to the release.
     ///
     /// # Cancel safety
     ///
-    /// Dropping the call drops the body first; then the lock is released in the background.
+    /// Dropping the call drops the closure's future first; then the lock is released in the
+    /// background.
     ///
     /// # Errors
     ///
-    /// The errors of [`acquire`](Self::acquire), or `Lost`, `HoldLimit` or `ShutDown` if the body
-    /// was stopped. With `strict`, `Lost { completed: true }` can replace the body's value.
+    /// The errors of [`acquire`](Self::acquire), or `Lost`, `HoldLimit` or `ShutDown` if the
+    /// closure was cancelled. With `strict`, `Lost { completed: true }` can replace the closure's
+    /// value.
     ///
     /// # Examples
     ///

@@ -14,10 +14,10 @@ use crate::state::{ClientState, LockTable};
 impl LockClient {
     /// Shuts the client down gracefully. No more locks are granted, waiters get `ShutDown`, and
     /// holders have `deadline` to finish, as [`stopping`](crate::HeldLock::stopping) tells them.
-    /// Bodies that still run then are dropped. It returns when the store has confirmed all releases,
-    /// or at most one second after the deadline. [The manual](crate::guide::shutdown#what-shutdown-does)
-    /// has the steps, and what becomes of guards, leaders and jobs. A service calls
-    /// [`serve`](Self::serve) instead.
+    /// Locked functions that still run then are cancelled. It returns when the store has confirmed
+    /// all releases, or at most one second after the deadline. [The
+    /// manual](crate::guide::shutdown#what-shutdown-does) has the steps, and what becomes of
+    /// guards, leaders and jobs. A service calls [`serve`](Self::serve) instead.
     ///
     /// Until the deadline, it also waits for queued log events to reach your subscriber.
     /// Calling it again is harmless. If an abandoned acquire may still reach the store, the client

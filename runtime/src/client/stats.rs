@@ -35,11 +35,12 @@ pub struct LockStats {
     pub usual_hold: Option<Duration>,
     /// How many calls got their lock. Nested calls are not counted: they have it already.
     pub acquired: u64,
-    /// How many calls got an error instead, including single tries that found the lock held.
+    /// How many calls got an error instead, including try-locks that found the lock held.
     pub failed: u64,
     /// How many locks were lost before their work finished.
     pub lost: u64,
-    /// How many bodies were cancelled by their callers. [`finish`](crate::finish) prevents that.
+    /// How many locked functions were cancelled by their callers. [`finish`](crate::finish)
+    /// prevents that.
     pub dropped_bodies: u64,
     /// How many renewals the store confirmed.
     pub renewed: u64,

@@ -23,9 +23,10 @@ use crate::scope::finish::{Finish, finish};
 /// outer timeout fires. Mount it on a whole router or tonic server.
 ///
 /// It covers every lock that is taken beneath it: by the attribute, by `run`, by a guard or by a
-/// [`LockLayer`](super::LockLayer). Once a body has begun or a guard was returned, the handler runs
-/// to its end, also past the release. A handler that only waits for a lock, or takes none, is
-/// cancelled as usual. A lost lock, `max_hold` and `shutdown` still end a body.
+/// [`LockLayer`](super::LockLayer). Once a locked function has begun or a guard was returned, the
+/// handler runs to its end, also past the release. A handler that only waits for a lock, or takes
+/// none, is cancelled as usual. A lost lock, `max_hold` and `shutdown` still cancel a locked
+/// function.
 ///
 /// Inside a `LockLayer`, it also keeps that layer's lock held until the handler ends.
 ///

@@ -60,8 +60,8 @@ impl LockLayer {
     /// [`lock_template!`](crate::lock_template). See [the guide](crate::guide::routes#keys) for the
     /// syntax.
     ///
-    /// **If the handler reads a request body, add [`buffered`](Self::buffered).** Without it, a
-    /// client that stops sending its body holds the lock for as long as it stays connected.
+    /// **If the handler reads a request body, add [`buffered`](Self::buffered).** Without it, an
+    /// HTTP client that stops sending its body holds the lock for as long as it stays connected.
     ///
     /// # Panics
     ///
@@ -305,8 +305,8 @@ impl LockLayer {
     }
 
     /// Receives the whole request body before asking for the lock, so that a slow or stalled upload
-    /// holds no lock. See [request bodies](crate::guide::routes#request-bodies) for the limits and
-    /// an example.
+    /// holds no lock. See [request bodies](crate::guide::routes_in_depth#request-bodies) for the
+    /// limits and an example.
     ///
     /// **Call it last**, as in `.wait(..).buffered()`: the result has only the setters for the body.
     pub fn buffered(self) -> BufferedLockLayer {

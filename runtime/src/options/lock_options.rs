@@ -27,16 +27,17 @@ pub struct LockOptions {
     pub(super) name: Option<Cow<'static, str>>,
 }
 
-/// Determines what happens to a running body when its lock is lost.
+/// Determines what happens to a locked function when its lock is lost.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Deserialize), serde(rename_all = "snake_case"))]
 // Exhaustive: there is no third thing to do with a running body.
 pub enum OnLost {
-    /// The body is dropped and the call returns `Lost`.
+    /// The locked function is cancelled, and the call returns `Lost`.
     #[default]
     Cancel,
-    /// The body keeps running; [`HeldLock::lost`](crate::HeldLock::lost) signals the loss. The loss
-    /// of an outer lock still drops it, unless that lock has this option too.
+    /// The locked function keeps running; [`HeldLock::lost`](crate::HeldLock::lost) signals the
+    /// loss. The loss of an outer lock still cancels the function, unless that lock has this option
+    /// too.
     Signal,
 }
 
@@ -49,9 +50,9 @@ pub enum Release {
     /// to the next waiter.
     #[default]
     Await,
-    /// The call returns as soon as its body is done and dropped: one round trip earlier. The lock
-    /// is released within a few milliseconds, and immediately if it had to be waited for. If the
-    /// release fails, it is retried and logged; the caller sees no error.
+    /// The call returns as soon as the locked function is done and dropped: one round trip earlier.
+    /// The lock is released within a few milliseconds, and immediately if it had to be waited for.
+    /// If the release fails, it is retried and logged; the caller sees no error.
     Background,
 }
 
@@ -86,7 +87,7 @@ impl LockOptions {
         self
     }
 
-    /// Sets the TTL of the key in the store. While the body runs, the watchdog renews it every
+    /// Sets the TTL of the key in the store. While the lock is held, the watchdog renews it every
     /// third of the lease. At least 100 milliseconds.
     ///
     /// Defaults to 10 seconds.
@@ -96,9 +97,9 @@ impl LockOptions {
         self
     }
 
-    /// Sets the absolute cap on one hold: renewal never reaches past it, and at the cap the body is
-    /// treated as if its lock were [lost](Self::on_lost). At least 100 milliseconds. A longer
-    /// lease that is set in another place is cut to it. (Redisson calls this `leaseTime`.)
+    /// Sets the absolute cap on one hold: renewal never reaches past it, and at the cap the locked
+    /// function is treated as if its lock were [lost](Self::on_lost). At least 100 milliseconds. A
+    /// longer lease that is set in another place is cut to it. (Redisson calls this `leaseTime`.)
     ///
     /// Defaults to no cap.
     pub const fn max_hold(mut self, max_hold: Duration) -> Self {
@@ -106,7 +107,7 @@ impl LockOptions {
         self
     }
 
-    /// Sets what happens to a running body when its lock is lost.
+    /// Sets what happens to a locked function when its lock is lost.
     ///
     /// Defaults to [`OnLost::Cancel`].
     pub const fn on_lost(mut self, on_lost: OnLost) -> Self {
@@ -133,8 +134,8 @@ impl LockOptions {
         self
     }
 
-    /// Returns `Lost { completed: true }` instead of the body's value if the release finds that the
-    /// lock was lost.
+    /// Returns `Lost { completed: true }` instead of the locked function's value if the release
+    /// finds that the lock was lost.
     ///
     /// Defaults to off: the value is returned.
     pub const fn strict(mut self) -> Self {
@@ -180,14 +181,14 @@ impl LockOptions {
     }
 
     /// Keeps the key locked for at least `min_hold` after the acquire, no matter when or how the
-    /// body ends. A call then tries once, unless it sets a [`wait`](Self::wait) of its own. To run
-    /// work once per tick of a schedule, use [a job](crate::guide::jobs).
+    /// locked function ends. A call then tries once, unless it sets a [`wait`](Self::wait) of its
+    /// own. To run work once per tick of a schedule, use [a job](crate::guide::jobs).
     ///
     /// A call with several keys has one `min_hold`: its own, or else that of the first key that declares
     /// one. If its keys declare different values, that logs a warning. To combine two rate limits,
     /// stack two attributes.
     ///
-    /// Defaults to none: the lock is free when the body has ended.
+    /// Defaults to none: the lock is free when the locked function has ended.
     pub const fn min_hold(mut self, min_hold: Duration) -> Self {
         self.min_hold = Some(min_hold);
         self

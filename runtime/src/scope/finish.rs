@@ -21,14 +21,14 @@ use crate::util::task;
 /// Lets `future` run to its end once it has got a lock, even if its caller drops it. For routes and
 /// gRPC services, [`FinishLayer`](crate::layer::FinishLayer) does the same.
 ///
-/// A body that is dropped releases its lock, but a statement that it has sent is not recalled: it
-/// may commit after the next holder has read. So put this between a locked call and whatever may
-/// drop it, such as a timeout or a `select!`.
+/// A locked function that is cancelled releases its lock, but a statement that it has sent is not
+/// recalled: it may commit after the next holder has read. So put this between a locked call and
+/// whatever may drop it, such as a timeout or a `select!`.
 ///
-/// `future` is polled in place. It has got a lock as soon as a locked body has begun in it, or a
-/// guard was returned in it with all its keys. It has one from the start if it is polled inside a
-/// locked body, whose locks then last until it ends. If that body is a nested call, its siblings
-/// wait too. A lost lock, `max_hold` and `shutdown` still end a body.
+/// `future` is polled in place. It has got a lock as soon as a locked function has begun in it, or
+/// a guard was returned in it with all its keys. It has one from the start if it is polled inside a
+/// locked function, whose locks then last until it ends. If that function is a nested call, its
+/// siblings wait too. A lost lock, `max_hold` and `shutdown` still cancel a locked function.
 ///
 /// # Cancel safety
 ///

@@ -157,9 +157,10 @@ impl HeldLock {
     }
 
     /// Cancels [`min_hold`](crate::LockOptions::min_hold), so that the lock is free as soon as the
-    /// body ends. Call it if the work has failed, and another process should retry it.
+    /// locked function ends. Call it if the work has failed, and another process should retry it.
     ///
-    /// It has no effect once the body has ended. In a nested call, it applies to the whole hold.
+    /// It has no effect once the locked function has ended. In a nested call, it applies to the
+    /// whole hold.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {
@@ -195,7 +196,7 @@ impl HeldLock {
     /// # Errors
     ///
     /// - `Lost`, `HoldLimit`, `ShutDown`: the lock is no longer held.
-    /// - `Config`: the lock is shared or limited.
+    /// - `Config`: the lock is a read lock or a semaphore.
     /// - `Backend`: the store did not answer.
     pub async fn fencing_token(&self) -> Result<FencingToken, LockError> {
         self.first().fencing_token().await.map(FencingToken::new)

@@ -51,7 +51,7 @@ impl LockScope {
     }
 
     /// Runs `future` inside this scope's locks: nested calls on their keys re-enter, and it is
-    /// dropped if one is lost. It runs **concurrently** with the parent body.
+    /// dropped if one is lost. It runs **concurrently** with the locked function that spawned it.
     ///
     /// Like a guard, the result keeps the locks from this call on, until it ends or is dropped. If a
     /// lock has ended before its first poll, it returns an error without running, and that is logged.

@@ -16,9 +16,10 @@ use super::call::{Call, Stop};
 pub enum Round {
     /// The lock works. This finds a wrong key, and work outside the lock.
     NoFault,
-    /// The rival gets the lock too, with higher fencing tokens. Both calls run to their ends.
+    /// The second call gets the lock too, with higher fencing tokens. Both calls run to their ends.
     LossUnnoticed,
-    /// The rival gets the lock too, and the first call learns of it, so its `on_lost` applies.
+    /// The second call gets the lock too, and the first call learns of it, so its `on_lost`
+    /// applies.
     BodyStopped,
 }
 

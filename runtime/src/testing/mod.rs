@@ -72,8 +72,8 @@ pub async fn race_rounds<A: Debug, B: Debug>(
 
 /// Prefer [`race_rounds`] with [`Round::ALL`]: this runs only [`Round::LossUnnoticed`].
 ///
-/// Both calls run to their ends, so a pass says nothing about a wrong key or a stopped body. Errors
-/// and cancel safety are those of [`race_rounds`].
+/// Both calls run to their ends, so a pass says nothing about a wrong key or a cancelled function.
+/// Errors and cancel safety are those of [`race_rounds`].
 pub async fn race<A: Debug, B: Debug>(
     set_up: impl AsyncFnMut(),
     first: impl AsyncFnMut(LockClient) -> A,

@@ -77,7 +77,7 @@ impl LockGuard {
     /// # Errors
     ///
     /// The errors of [`detach`](Self::detach), and `Config` if `detached` differs from this guard
-    /// in its key or its kind (exclusive, shared or limited).
+    /// in its key or its kind (exclusive lock, read lock or semaphore).
     ///
     /// # Examples
     ///
