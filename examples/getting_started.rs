@@ -28,7 +28,7 @@ fn app(locks: &LockClient) -> Router {
     Router::new()
         .route("/reports/{id}", post(|Path(id)| write_report(id)))
         .route("/reports/{id}", delete(async || "deleted\n").route_layer(lock))
-        .layer(FinishLayer::new()) // Locked work runs to its end, even if the client hangs up.
+        .layer(FinishLayer::new()) // A disconnect does not cancel a handler that has its lock.
 }
 
 #[tokio::main]
@@ -41,11 +41,14 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let listener = tokio::net::TcpListener::bind(("127.0.0.1", port)).await?;
     println!("listening on http://{}", listener.local_addr()?);
 
+    // At SIGTERM or Ctrl-C, finish the running requests and exit, within 25 seconds.
     #[cfg(unix)]
-    let mut stop = signal::unix::signal(signal::unix::SignalKind::terminate())?;
+    let mut terminate = signal::unix::signal(signal::unix::SignalKind::terminate())?;
     #[cfg(windows)]
-    let mut stop = signal::windows::ctrl_c()?;
-    // At SIGTERM, accepted work finishes and its locks are released, within 25 seconds.
+    let mut terminate = signal::windows::ctrl_shutdown()?;
+    let stop = async {
+        tokio::select! { _ = terminate.recv() => {}, _ = signal::ctrl_c() => {} }
+    };
     let server = |closing| axum::serve(listener, app(&locks)).with_graceful_shutdown(closing);
-    Ok(locks.serve(stop.recv(), Duration::from_secs(25), server).await?)
+    Ok(locks.serve(stop, Duration::from_secs(25), server).await?)
 }

@@ -54,10 +54,19 @@ async fn second_instance_gets_the_lock_of_a_killed_one() {
 
 #[tokio::test]
 async fn plain_kill_lets_the_report_finish_and_leaves_no_lock() {
+    report_finishes_after(Signal::TERM).await;
+}
+
+#[tokio::test]
+async fn ctrl_c_lets_the_report_finish_and_leaves_no_lock() {
+    report_finishes_after(Signal::INT).await;
+}
+
+async fn report_finishes_after(signal: Signal) {
     let mut service = Service::start();
     let (writing, _) = service.begin_report(9).await;
 
-    kill_process(Pid::from_child(&service.instances[0].child), Signal::TERM).unwrap();
+    kill_process(Pid::from_child(&service.instances[0].child), signal).unwrap();
 
     assert!(writing.await.unwrap().unwrap().ends_with("wrote report 9\n"));
     assert!(service.instances[0].child.wait().unwrap().success());
