@@ -4,7 +4,7 @@ async fn sell_in(tx: &mut PgConnection, sku_id: i64) -> Result<bool, Error> {
     read_and_write(tx, sku_id).await
 }
 
-// Right: the pool goes in, and neither a lost lock nor a client that hangs up drops the body.
+// Right: the pool goes in, and neither a lost lock nor a disconnect cancels the function.
 #[distributed_lock(key = "stock:lock:<sku_id>", on_lost = "signal")]
 async fn sell(db: &PgPool, sku_id: i64) -> Result<bool, Error> {
     let mut tx = db.begin().await?;

@@ -1,0 +1,84 @@
+//! The service on the page about deploying answers the probes of its manifest.
+
+use std::env;
+use std::net::SocketAddr;
+
+use rustix::process::{Pid, Signal, kill_process};
+use testkit::{RedisServer, free_port, http};
+use tokio::net::TcpStream;
+use tokio::process::{Child, Command};
+
+use crate::instance::until;
+use crate::pages::blocks;
+
+const PAGE: &str = "runtime/docs/deploying.md";
+const IS_SERVICE: &str = "DISTLOCK_TEST_IS_DEPLOYED";
+
+mod printed {
+    include!("printed/deployed.rs");
+
+    /// Does nothing, unless a test has started this program as the service.
+    #[test]
+    fn child() {
+        if env::var_os(super::IS_SERVICE).is_some() {
+            main().unwrap();
+        }
+    }
+}
+
+#[test]
+fn page_shows_the_program_that_runs() {
+    assert_eq!(blocks(PAGE, "rust"), [include_str!("printed/deployed.rs")]);
+}
+
+#[tokio::test]
+async fn outage_fails_the_check_of_locks_but_no_probe() {
+    let redis = RedisServer::start();
+    let (_service, address) = start(&redis).await;
+    let manifest = blocks(PAGE, "yaml").concat();
+    let probes = manifest.lines().filter_map(|line| line.trim().strip_prefix("path: "));
+    let probes: Vec<_> = probes.collect();
+    assert_eq!(probes.len(), 2);
+    assert_eq!(status(address, "/health/locks").await, 200);
+
+    redis.pause();
+
+    assert_eq!(status(address, "/health/locks").await, 503);
+    for path in probes {
+        assert_eq!(status(address, path).await, 200);
+    }
+    redis.resume();
+}
+
+#[tokio::test]
+async fn sigterm_and_ctrl_c_end_the_service_without_an_error() {
+    let redis = RedisServer::start();
+    for signal in [Signal::TERM, Signal::INT] {
+        let (mut service, address) = start(&redis).await;
+        assert_eq!(status(address, "/health").await, 200);
+
+        let id = service.id().unwrap().try_into().unwrap();
+        kill_process(Pid::from_raw(id).unwrap(), signal).unwrap();
+
+        assert!(service.wait().await.unwrap().success());
+    }
+}
+
+async fn start(redis: &RedisServer) -> (Child, SocketAddr) {
+    let address = SocketAddr::from(([127, 0, 0, 1], free_port()));
+    let service = Command::new(env::current_exe().unwrap())
+        .args(["--exact", "deploying_page::printed::child"])
+        .env(IS_SERVICE, "1")
+        .env("LOCKS_URL", redis.url())
+        .env("ADDRESS", address.to_string())
+        .stdout(std::process::Stdio::null())
+        .kill_on_drop(true)
+        .spawn()
+        .unwrap();
+    until("the service listens", async || TcpStream::connect(address).await.is_ok()).await;
+    (service, address)
+}
+
+async fn status(address: SocketAddr, path: &str) -> u16 {
+    http::fetch(address, http::get(path)).await.unwrap().status.as_u16()
+}

@@ -1,0 +1,96 @@
+//! The small examples on the page about shutting down. `tests/behaviour` runs its whole program.
+
+use crate::pages::blocks;
+
+#[test]
+fn page_shows_the_code_that_runs() {
+    let files = [
+        include_str!("../behaviour/programs/printed/service.rs"),
+        include_str!("printed/on_message.rs"),
+        include_str!("printed/two_servers.rs"),
+    ];
+
+    assert_eq!(blocks("runtime/docs/shutdown.md", "rust"), files);
+}
+
+mod on_message {
+    use std::time::Duration;
+
+    use distlock::{LockClient, distributed_lock};
+    use tokio::sync::Notify;
+    use tokio::time::sleep;
+
+    include!("printed/on_message.rs");
+
+    static CHARGING: Notify = Notify::const_new();
+
+    #[distributed_lock(key = "charge:<order>")]
+    async fn charge(order: u64) -> Result<(), LockError> {
+        CHARGING.notify_one();
+        sleep(Duration::from_secs(1)).await;
+        Ok(())
+    }
+
+    #[distributed_lock(key = "ship:<order>")]
+    async fn ship(order: u64) -> Result<(), LockError> {
+        Ok(())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn order_that_is_being_charged_at_the_signal_is_shipped() {
+        let locks = LockClient::in_memory();
+        let client = locks.clone();
+        let socket = tokio::spawn(async move { client.scope_default(on_message(7)).await });
+        let server = async |closing: distlock::tasks::Closing| {
+            closing.await;
+            std::io::Result::Ok(())
+        };
+
+        locks.serve(CHARGING.notified(), Duration::from_secs(25), server).await.unwrap();
+
+        socket.await.unwrap().unwrap();
+    }
+}
+
+mod two_servers {
+    use axum::routing::post;
+    use distlock::LockKey;
+    use testkit::http;
+    use tokio::net::TcpStream;
+    use tokio::sync::Notify;
+
+    use crate::instance::until;
+
+    include!("printed/two_servers.rs");
+
+    #[tokio::test]
+    async fn request_gets_its_lock_after_the_other_server_has_ended() {
+        static ENTERED: Notify = Notify::const_new();
+        static API_ENDED: Notify = Notify::const_new();
+        let locks = LockClient::in_memory();
+        let bind = async || TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (api, admin) = (bind().await, bind().await);
+        let (api_address, admin_address) = (api.local_addr().unwrap(), admin.local_addr().unwrap());
+        let client = locks.clone();
+        let handler = move || async move {
+            ENTERED.notify_one();
+            API_ENDED.notified().await;
+            client.lock(LockKey::literal("tidy")).run(|_| async {}).await
+        };
+        let api = axum::serve(api, Router::new());
+        let admin = axum::serve(admin, Router::new().route("/tidy", post(handler)));
+
+        let (served, answer, ()) = tokio::join!(
+            serve_both(&locks, ENTERED.notified(), api, admin),
+            http::fetch(admin_address, http::post("/tidy")),
+            async {
+                let has_ended = async || TcpStream::connect(api_address).await.is_err();
+                until("the idle server has ended", has_ended).await;
+                API_ENDED.notify_one();
+            },
+        );
+
+        served.unwrap();
+        assert_eq!(answer.unwrap().status, 200);
+    }
+}
