@@ -27,7 +27,7 @@ use tower_http::timeout::TimeoutLayer;
 
 use crate::kit::{Answer, Door, LONG, ask, grpc, hold, post, waiters, with_header};
 
-// Its `main` is not run: it names a Redis and a port that are not the test's.
+// `tests/recipes` runs its `main`.
 #[allow(dead_code)]
 pub(crate) mod readme {
     include!("../recipes/printed/attribute.rs");

@@ -4,14 +4,21 @@
 //! recipe under each fault, in two processes on Redis and PostgreSQL, and compares the outcome with
 //! the table on the page. `controls` are the wrong recipes: they show that the faults do harm.
 //! `races` runs both through `testing::race_rounds`, and `shop` buys from the printed program.
+//! `reruns`, `backlog` and `existing_key` each test one recipe that needs no database.
 
+mod backlog;
 mod controls;
 mod database;
+mod deploying_page;
+mod errors_page;
+mod existing_key;
 mod instance;
 mod pages;
 mod races;
 mod redis_data;
+mod reruns;
 mod shop;
+mod shutdown_page;
 mod statements;
 mod table;
 mod transactions;
@@ -25,6 +32,7 @@ mod printed {
     pub mod fenced;
     pub mod payment;
     pub mod redis_stock;
+    pub mod rerun;
 
     include!("printed/main.rs");
 

@@ -13,13 +13,14 @@ pub(crate) const FENCING: &str = "runtime/docs/fencing.md";
 #[test]
 fn recipes_are_the_files_that_run() {
     let files = [
-        include_str!("printed/main.rs"),
-        include_str!("printed/service.rs"),
         include_str!("printed/stock.rs"),
+        include_str!("printed/service.rs"),
+        include_str!("printed/main.rs"),
         include_str!("printed/cart.rs"),
         include_str!("printed/redis_stock.rs"),
         include_str!("printed/cache.rs"),
         include_str!("printed/payment.rs"),
+        include_str!("printed/rerun.rs"),
     ];
 
     assert_eq!([blocks(STOCK, "rust"), blocks(RECIPES, "rust")].concat(), files);
@@ -30,18 +31,14 @@ fn recipes_are_the_files_that_run() {
     );
     assert_eq!(blocks("runtime/docs/testing.md", "rust")[1], include_str!("printed/race.rs"));
     assert_eq!(
-        blocks("runtime/docs/testing.md", "rust,ignore"),
+        blocks("runtime/docs/testing-in-depth.md", "rust,ignore"),
         [include_str!("printed/relay.rs")]
     );
 }
 
 #[test]
 fn readmes_show_the_program_that_is_built() {
-    let programs = [
-        include_str!("printed/attribute.rs"),
-        include_str!("printed/readme.rs"),
-        include_str!("printed/race.rs"),
-    ];
+    let programs = [include_str!("printed/attribute.rs"), include_str!("printed/readme.rs")];
     let without_comments = |code: &str| -> Vec<String> {
         code.lines().map(|line| line.split(" // ").next().unwrap().to_owned()).collect()
     };
@@ -51,7 +48,7 @@ fn readmes_show_the_program_that_is_built() {
     assert_eq!(without_comments(&translated), without_comments(&programs.concat()));
 }
 
-// Its `main` is built but not run: it names a Redis and a port that are not the test's.
+// The module `attribute` runs `main`.
 #[allow(dead_code)]
 mod readme {
     use super::{LockKey, ServiceExt, http};
@@ -79,9 +76,36 @@ mod readme {
 }
 
 mod attribute {
-    use distlock::{LockClient, LockErrorKind, LockKey};
+    use std::env::{current_exe, var_os};
+    use std::process::Command;
+
+    use distlock::{LockErrorKind, LockKey};
+    use testkit::RedisServer;
 
     include!("printed/attribute.rs");
+
+    const IS_PROGRAM: &str = "DISTLOCK_TEST_IS_README";
+
+    /// Does nothing, unless the next test has started this program as the README's.
+    #[test]
+    fn child() {
+        if var_os(IS_PROGRAM).is_some() {
+            main().unwrap();
+        }
+    }
+
+    #[test]
+    fn program_sells_one_item_and_leaves_no_lock() {
+        let redis = RedisServer::start();
+        let mut program = Command::new(current_exe().unwrap());
+        program.args(["--exact", "pages::attribute::child", "--nocapture"]);
+
+        let output = program.env(IS_PROGRAM, "1").env("REDIS_URL", redis.url()).output().unwrap();
+
+        assert!(output.status.success(), "{output:?}");
+        assert!(String::from_utf8_lossy(&output.stdout).contains("sold one of 7\n"), "{output:?}");
+        assert!(!redis.run::<bool>(&["EXISTS", "stock:lock:7"]));
+    }
 
     #[tokio::test(start_paused = true)]
     async fn each_sku_has_its_own_lock() {
