@@ -22,6 +22,8 @@ use crate::shop::proto::Item;
 use crate::shop::proto::stock_server::StockServer;
 use crate::shop::{Instance, PATIENCE, Probe};
 
+const COMMIT: Item = Item { sku_id: 0, commit: true };
+
 async fn call(address: SocketAddr, method: &str, request: Request<Item>) -> Result<Item> {
     let mut client = Grpc::new(channel(address).await);
     client.ready().await.unwrap();
@@ -55,7 +57,7 @@ async fn keys_come_from_the_message_and_from_metadata() {
     shop.redis.run::<()>(&["SET", "stock:lock:8", "a rival", "EX", "600"]);
 
     call(shop.address, "Sell", signed(ITEM)).await.unwrap();
-    let busy = call(shop.address, "Sell", signed(Item { sku_id: 8 })).await.unwrap_err();
+    let busy = call(shop.address, "Sell", signed(Item { sku_id: 8, ..ITEM })).await.unwrap_err();
     call(shop.address, "Audit", signed(ITEM)).await.unwrap();
 
     assert_eq!(reason(&busy), "BUSY");
@@ -80,10 +82,25 @@ async fn duplex_calls_for_one_key_exclude_each_other() {
 
     assert_eq!(reason(&import(shop.address).await.unwrap_err()), "BUSY");
 
-    drop(rows);
+    rows.send(COMMIT).unwrap();
     assert_eq!(replies.message().await.unwrap(), None);
     assert_eq!(shop.printed("committed"), 1);
     import(shop.address).await.unwrap();
+}
+
+#[tokio::test]
+async fn upload_whose_client_drops_its_sender_early_is_not_committed() {
+    let shop = Instance::start().await;
+    let (rows, mut replies) = import(shop.address).await.unwrap();
+
+    // tonic sends a normal end of the stream, even if the task that owned the sender has failed.
+    drop(rows);
+
+    let status = replies.message().await.unwrap_err();
+    assert_eq!(status.code(), Code::Aborted);
+    assert_eq!(status.message(), "the upload ended without a commit message");
+    assert_eq!(shop.printed("committed"), 0);
+    eventually("the lock is free", PATIENCE, async || !shop.is_locked("tenant:north")).await;
 }
 
 #[tokio::test]
@@ -114,6 +131,7 @@ async fn stream_that_is_open_at_sigterm_completes() {
 
     eventually("idle connections are closed", PATIENCE, async || connection.is_finished()).await;
     assert!(shop.is_locked("tenant:north"));
+    rows.send(COMMIT).unwrap();
     drop(rows);
     assert_eq!(replies.message().await.unwrap(), None);
     assert!(shop.exit().await);

@@ -25,7 +25,7 @@ use crate::kit::{self, LONG, connected, with_header};
 use crate::shop::proto::Item;
 use crate::shop::{Probe, TOKEN, serve_locked};
 
-pub(crate) const ITEM: Item = Item { sku_id: 7 };
+pub(crate) const ITEM: Item = Item { sku_id: 7, commit: false };
 
 pub(crate) async fn channel(address: SocketAddr) -> Channel {
     Endpoint::new(format!("http://{address}")).unwrap().connect().await.unwrap()
@@ -39,7 +39,7 @@ pub(crate) fn signed<T>(message: T) -> Request<T> {
     request
 }
 
-/// Begins a duplex call, and waits for its first reply. Dropping the sender completes the upload.
+/// Begins a duplex call, and waits for its first reply. Dropping the sender ends the upload.
 pub(crate) async fn import(
     address: SocketAddr,
 ) -> Result<(UnboundedSender<Item>, Streaming<Item>)> {

@@ -70,7 +70,7 @@ async fn duplex_calls_exclude_each_other() {
 
     assert_eq!(follow(&mut client, "second", BEGIN), "ABORTED BUSY");
 
-    assert_eq!(follow(&mut client, "first", &["close", "read"]), "OK");
+    assert_eq!(follow(&mut client, "first", &["commit", "close", "read"]), "OK");
     assert_eq!(follow(&mut client, "third", BEGIN), "row");
     assert_eq!(shop.printed("committed"), 1);
 }

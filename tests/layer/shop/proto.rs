@@ -5,6 +5,8 @@
 pub(crate) struct Item {
     #[prost(uint64, tag = "1")]
     pub(crate) sku_id: u64,
+    #[prost(bool, tag = "2")]
+    pub(crate) commit: bool,
 }
 
 pub(crate) mod stock_server {

@@ -39,6 +39,8 @@ def obey(name, verb):
         streams[name] = stock.Import(iter(rows[name].get, None), metadata=metadata)
     elif verb == "send":
         rows[name].put(item)
+    elif verb == "commit":
+        rows[name].put(messages.Item(commit=True))
     elif verb == "close":
         rows[name].put(None)
     elif verb == "cancel":

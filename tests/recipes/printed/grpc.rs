@@ -29,10 +29,14 @@ impl Stock for Shop {
         let errors = replies.clone();
         let producer = LockScope::current().instrument(async move {
             while let Some(item) = request.get_mut().message().await? {
+                if item.commit {
+                    println!("committed"); // Commit your transaction here.
+                    return Ok(());
+                }
                 _ = replies.send(Ok(item)).await;
             }
-            println!("committed"); // The upload is complete.
-            Ok(())
+            // An upload that broke off can look like a normal end of the stream.
+            Err(Status::aborted("the upload ended without a commit message"))
         });
         tokio::spawn(async move {
             if let Err(status) = producer.await.unwrap_or_else(|lost| Err(lost.into())) {
