@@ -16,9 +16,12 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let app = service::with_layers(stock::routes(db), Duration::from_secs(30));
     let listener = tokio::net::TcpListener::bind(setting("ADDRESS")?).await?;
     #[cfg(unix)]
-    let mut stop = signal::unix::signal(signal::unix::SignalKind::terminate())?;
+    let mut terminate = signal::unix::signal(signal::unix::SignalKind::terminate())?;
     #[cfg(windows)]
-    let mut stop = signal::windows::ctrl_c()?;
+    let mut terminate = signal::windows::ctrl_shutdown()?;
+    let stop = async {
+        tokio::select! { _ = terminate.recv() => {}, _ = signal::ctrl_c() => {} }
+    };
     let server = |closing| axum::serve(listener, app).with_graceful_shutdown(closing);
-    Ok(locks.serve(stop.recv(), Duration::from_secs(25), server).await?)
+    Ok(locks.serve(stop, Duration::from_secs(25), server).await?)
 }
