@@ -1,0 +1,47 @@
+//! The function with which `coming-from.md` keeps the key of a hand-written lock.
+
+use distlock::LockErrorKind;
+use testkit::{RedisServer, patient};
+
+use crate::pages::blocks;
+
+include!("printed/existing_key.rs");
+
+#[test]
+fn page_prints_the_code_that_runs() {
+    let printed = include_str!("printed/existing_key.rs").to_owned();
+    assert!(blocks("runtime/docs/coming-from.md", "rust").contains(&printed));
+}
+
+#[tokio::test]
+async fn lock_of_the_old_code_keeps_the_function_out() {
+    let server = RedisServer::start();
+    let locks = patient(server.url()).build().unwrap();
+    let mut old = redis::Client::open(server.url()).unwrap().get_connection().unwrap();
+    // A template would encode the slash, and so name another key.
+    let (merchant, key) = ("eu/shop", "LOCK_eu/shop_7");
+
+    redis::cmd("SET").arg(&[key, "old", "NX", "PX", "3600000"]).exec(&mut old).unwrap();
+    let error = locks.scope_default(capture(merchant, 7)).await.unwrap_err();
+    assert_eq!(error.kind(), LockErrorKind::Timeout);
+
+    redis::cmd("DEL").arg(key).exec(&mut old).unwrap();
+    let retry = async || locks.scope_default(capture(merchant, 7)).await.is_ok();
+    crate::instance::until("the function runs", retry).await;
+}
+
+#[tokio::test]
+async fn longest_wait_outlasts_the_lock_of_the_old_code() {
+    #[distributed_lock(key = "old", wait = "365d")]
+    async fn wait_for_it() -> Result<(), LockError> {
+        Ok(())
+    }
+    let server = RedisServer::start();
+    let locks = patient(server.url()).build().unwrap();
+    let mut old = redis::Client::open(server.url()).unwrap().get_connection().unwrap();
+
+    // Longer than the default `wait`.
+    redis::cmd("SET").arg(&["old", "old", "NX", "PX", "4000"]).exec(&mut old).unwrap();
+
+    locks.scope_default(wait_for_it()).await.unwrap();
+}
