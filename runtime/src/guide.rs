@@ -15,7 +15,7 @@
 #[cfg_attr(any(not(doctest), feature = "blocking"), doc = include_str!("../docs/distributed_lock.md"))]
 pub mod attribute {}
 
-/// Using the lock without the attribute: [`LockClient`](crate::LockClient),
+/// Taking locks without the attribute: [`LockClient`](crate::LockClient),
 /// [`LockRequest`](crate::LockRequest), [`LockGuard`](crate::LockGuard) and
 /// [`HeldLock`](crate::HeldLock).
 ///
@@ -52,16 +52,42 @@ pub mod coming_from {}
 #[doc = include_str!("../docs/compatibility.md")]
 pub mod compatibility {}
 
+/// Keys, leases, waiting and lost locks, and how to choose their settings.
+///
+#[doc = include_str!("links.md")]
+#[doc = include_str!("../docs/concepts.md")]
+pub mod concepts {}
+
+/// Connecting to a store: URLs, connections, passwords and TLS.
+///
+#[doc = include_str!("links.md")]
+#[doc = include_str!("../docs/connecting.md")]
+pub mod connecting {}
+
 /// Measured figures, compared with hand-written commands and other libraries.
 ///
 #[doc = include_str!("links.md")]
 #[doc = include_str!("../docs/costs.md")]
 pub mod costs {}
 
+/// Taking a service to production: Redis settings, shutdown, probes and Kubernetes.
+///
+// No doctests: `tests/recipes` runs this program.
+#[doc = include_str!("links.md")]
+#[cfg_attr(not(doctest), doc = include_str!("../docs/deploying.md"))]
+pub mod deploying {}
+
 /// Every kind of [`LockError`](crate::LockError), and what to do about it.
 ///
 #[doc = include_str!("links.md")]
-#[doc = include_str!("../docs/errors.md")]
+#[doc = include_str!("../docs/error-kinds.md")]
+pub mod error_kinds {}
+
+/// Handling a [`LockError`](crate::LockError) in your own error type and in HTTP responses.
+///
+// No doctests: `tests/recipes` runs this code.
+#[doc = include_str!("links.md")]
+#[cfg_attr(not(doctest), doc = include_str!("../docs/errors.md"))]
 pub mod errors {}
 
 /// Locks in etcd: connecting, permissions, failovers, and what is different there.
@@ -83,7 +109,13 @@ pub mod redisson {}
 #[cfg_attr(not(doctest), doc = include_str!("../docs/fencing.md"))]
 pub mod fencing {}
 
-/// What a client writes to each store.
+/// Locks in files, for processes on one machine.
+///
+#[doc = include_str!("links.md")]
+#[doc = include_str!("../docs/files.md")]
+pub mod files {}
+
+/// What distlock writes to each store.
 ///
 #[doc = include_str!("links.md")]
 #[doc = include_str!("../docs/formats.md")]
@@ -108,7 +140,7 @@ pub mod glossary {}
 #[cfg_attr(not(doctest), doc = include_str!("../docs/grpc.md"))]
 pub mod grpc {}
 
-/// What you can rely on, and when you need no lock.
+/// What a lock guarantees and what it does not, and when you need no lock.
 ///
 #[doc = include_str!("links.md")]
 #[cfg_attr(not(doctest), doc = include_str!("../docs/guarantees.md"))]
@@ -133,7 +165,7 @@ pub mod jobs {}
 #[doc = include_str!("../docs/keys.md")]
 pub mod keys {}
 
-/// Read-write locks and semaphores: [`shared`](crate::LockOptions::shared) and
+/// Read-write locks, semaphores and rate limits: [`shared`](crate::LockOptions::shared) and
 /// [`max_holders`](crate::LockOptions::max_holders).
 ///
 #[doc = include_str!("links.md")]
@@ -166,7 +198,7 @@ pub mod mysql {}
 #[doc(alias("reentrant", "reentrancy"))]
 pub mod nesting {}
 
-/// Inspecting and freeing locks: [`inspect`](crate::LockClient::inspect) and
+/// Troubleshooting, and inspecting and freeing locks: [`inspect`](crate::LockClient::inspect) and
 /// [`force_unlock`](crate::LockClient::force_unlock).
 ///
 #[doc = include_str!("links.md")]
@@ -179,6 +211,18 @@ pub mod operating {}
 #[doc = include_str!("links.md")]
 #[cfg_attr(any(not(doctest), feature = "serde"), doc = include_str!("../docs/options.md"))]
 pub mod options {}
+
+/// What happens to callers and holders when the store is down or fails over, or a holder dies.
+///
+#[doc = include_str!("links.md")]
+#[doc = include_str!("../docs/outages.md")]
+pub mod outages {}
+
+/// What happens when more calls arrive than a key or a store can serve.
+///
+#[doc = include_str!("links.md")]
+#[doc = include_str!("../docs/overload.md")]
+pub mod overload {}
 
 /// The web page for operators: [`LocksPage`](crate::page::LocksPage).
 ///
@@ -201,7 +245,8 @@ pub mod postgres {}
 #[doc = include_str!("../docs/quorum.md")]
 pub mod quorum {}
 
-/// Code to paste for a cart, a cache and a payment, and the faults that each survives.
+/// Code to paste for five uses, such as a cart, a cache and a payment, and the faults that each
+/// survives.
 ///
 #[doc = include_str!("links.md")]
 #[cfg_attr(not(doctest), doc = include_str!("../docs/recipes.md"))]
@@ -219,6 +264,18 @@ pub mod redis {}
 #[cfg_attr(any(not(doctest), all(feature = "axum", feature = "page")), doc = include_str!("../docs/routes.md"))]
 pub mod routes {}
 
+/// Request bodies, streamed responses, retries and the order of layers.
+///
+#[doc = include_str!("links.md")]
+#[cfg_attr(any(not(doctest), all(feature = "axum", feature = "page")), doc = include_str!("../docs/routes-in-depth.md"))]
+pub mod routes_in_depth {}
+
+/// Locking several keys in one call.
+///
+#[doc = include_str!("links.md")]
+#[doc = include_str!("../docs/several-keys.md")]
+pub mod several_keys {}
+
 /// Ending a program without leaving locks behind.
 ///
 // No doctests: `tests/behaviour` runs this program, and sends it the signal.
@@ -232,17 +289,24 @@ pub mod shutdown {}
 #[cfg_attr(not(doctest), doc = include_str!("../docs/stock.md"))]
 pub mod stock {}
 
-/// Choosing a store and connecting to it: URLs, features, failovers, TLS, and locks in files.
+/// Choosing a store: the URL, the Cargo feature and the capabilities of each.
 ///
 #[doc = include_str!("links.md")]
 #[doc = include_str!("../docs/stores.md")]
 pub mod stores {}
 
-/// Testing your code: [races](crate::testing::race_rounds), [`MemoryStore`](crate::MemoryStore) and a drill.
+/// Testing your code: [`MemoryStore`](crate::MemoryStore), [races](crate::testing::race_rounds) and
+/// simulated failures.
 ///
 #[doc = include_str!("links.md")]
 #[doc = include_str!("../docs/testing.md")]
 pub mod testing {}
+
+/// Racing other code, what a passing race proves, and a fault drill for your service.
+///
+#[doc = include_str!("links.md")]
+#[doc = include_str!("../docs/testing-in-depth.md")]
+pub mod testing_in_depth {}
 
 /// The order in which waiters get a lock, and when.
 ///
