@@ -3,7 +3,6 @@
 //! Steps that queue up behind a message in flight are sent together in the next message. On an idle
 //! connection, a step is written before its caller continues, since the program may exit next.
 
-use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::fmt;
 use std::io;
@@ -21,7 +20,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use super::config::MysqlConfig;
 use super::error::{explain, is_conflict, is_demoted, is_denied, row_stays_locked};
 use super::greeting::NewSession;
-use super::message::exchange;
+use super::message::Message;
 use super::probes::Probes;
 use super::queue::{Plan, Queue, QueuedStep};
 use super::responder::{Reply, Responder};
@@ -274,7 +273,7 @@ impl Connection {
     /// Sends batches of queued steps until the queue is empty.
     async fn send_queued(&self, mut conn: Box<Conn>) {
         loop {
-            let Plan { mut batch, given_up, pause_until } = {
+            let Plan { batch, given_up, pause_until } = {
                 let mut state = self.state.lock();
                 let plan = state.waiting.plan(Instant::now());
                 if plan.batch.is_empty() && plan.given_up.is_empty() && plan.pause_until.is_none() {
@@ -296,9 +295,9 @@ impl Connection {
                 continue;
             }
             let sent_at = Instant::now();
-            let message =
-                self.state.lock().probes.message(batch.iter().map(|it| &*it.step), sent_at);
-            let outcome = exchange(&mut conn, message, &mut batch, |queued, rows| {
+            let mut message = Message::new(batch, &self.tables);
+            let text = self.state.lock().probes.message(message.steps(), sent_at);
+            let outcome = message.exchange(&mut conn, text, |queued, rows| {
                 self.deliver(&queued, rows);
             });
             let outcome = match outcome.await {
@@ -307,12 +306,12 @@ impl Connection {
                         && self.config.authenticator.should_reconnect(self.opened_at) =>
                 {
                     let text = explain(&error.into(), &self.config).message;
-                    return self.fail(&batch, &StoreError::unavailable(text).about_login());
+                    return self.fail(&message, &StoreError::unavailable(text).about_login());
                 }
                 // After a failover, a new connection may reach the new primary.
                 Err(Error::Server(error)) if !is_demoted(&error) => {
-                    let is_open = batch.front().is_some_and(|failed| failed.step.has_transaction);
-                    self.step_failed(mem::take(&mut batch), error, sent_at);
+                    let is_open = message.steps().next().is_some_and(|it| it.has_transaction);
+                    self.step_failed(&mut message, error, sent_at);
                     if is_open { conn.query_drop(ROLLBACK).await } else { Ok(()) }
                 }
                 outcome => outcome,
@@ -325,14 +324,14 @@ impl Connection {
                 if error.cause == Cause::Connection && idle_for > sent_at.elapsed() {
                     return drop(self.end_session(Some(error.inconclusive())));
                 }
-                return self.fail(&batch, &error);
+                return self.fail(&message, &error);
             }
         }
     }
 
-    /// Fails the steps of `batch`, and closes the connection.
-    fn fail(&self, batch: &VecDeque<QueuedStep>, error: &StoreError) {
-        batch.iter().for_each(|queued| queued.responder.respond(Err(error.clone())));
+    /// Fails the unanswered steps of `message`, and closes the connection.
+    fn fail(&self, message: &Message, error: &StoreError) {
+        message.unanswered.iter().for_each(|queued| queued.responder.respond(Err(error.clone())));
         self.close();
     }
 
@@ -344,11 +343,16 @@ impl Connection {
         queued.responder.respond(Ok(rows));
     }
 
-    /// Handles the `error` of the first step of `batch`, and queues the steps behind it again.
-    fn step_failed(&self, mut batch: VecDeque<QueuedStep>, error: ServerError, sent_at: Instant) {
+    /// Handles the `error` of the first unanswered step, and queues the steps behind it again.
+    fn step_failed(&self, message: &mut Message, error: ServerError, sent_at: Instant) {
         let (now, is_conflict) = (Instant::now(), is_conflict(&error));
+        let was_shared = message.split_failed_release();
+        let mut batch = mem::take(&mut message.unanswered);
         let mut state = self.state.lock();
         state.heard_at = now;
+        if was_shared {
+            return state.waiting.put_back(batch);
+        }
         if let Some(failed) = batch.front() {
             state.probes.failed(&failed.step, &error, sent_at);
         }

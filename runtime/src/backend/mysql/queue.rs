@@ -19,6 +19,9 @@ pub(super) struct Queue(VecDeque<QueuedStep>);
 pub(super) struct QueuedStep {
     pub(super) step: Arc<Step>,
     pub(super) responder: Arc<Responder>,
+    /// Whether it was in a statement that failed. Such a release shares no commit, so that a locked
+    /// row or an error affects only its own key.
+    pub(super) has_failed: bool,
     /// For how long locked rows may hold it up.
     patience: Duration,
     held_up_since: Option<Instant>,
@@ -38,7 +41,7 @@ pub(super) struct Plan {
 
 impl QueuedStep {
     pub(super) fn new(step: Arc<Step>, responder: Arc<Responder>, patience: Duration) -> Self {
-        Self { step, responder, patience, held_up_since: None, due: None }
+        Self { step, responder, has_failed: false, patience, held_up_since: None, due: None }
     }
 
     /// Notes that the step has found a row locked. Returns whether it is to be tried again.
@@ -47,6 +50,7 @@ impl QueuedStep {
         // Most rows are locked for one commit only.
         let pause = (waited / 2).clamp(SHORTEST_PAUSE, LONGEST_PAUSE);
         self.due = Some(now + pause);
+        self.has_failed = true;
         waited + pause <= self.patience
     }
 }

@@ -27,6 +27,8 @@ pub(super) struct Step {
     pub(super) keys: Vec<Arc<str>>,
     /// Whether it takes a lock, and so is not sent once its caller has left.
     pub(super) is_acquire: bool,
+    /// The lock that it releases, if it is a release. Those of one message share a commit.
+    pub(super) releases: Option<Lock>,
     /// Whether it may leave a transaction open if it fails.
     pub(super) has_transaction: bool,
     /// For how long locked rows may hold it up, if not for the response timeout.
@@ -189,7 +191,32 @@ impl Tables {
              WHERE name = {key} AND owner = {owner} AND expires > {now}; \
              SELECT ROW_COUNT(), ({holder})"
         );
-        self.contending(lock, &sql)
+        Step { releases: Some(lock.clone()), ..self.contending(lock, &sql) }
+    }
+
+    /// Ends the holds of distinct keys in one commit. The reply has a row for each lock, in their
+    /// order, with the columns of [`release`](Self::release).
+    ///
+    /// `ROW_COUNT()` cannot tell which rows have changed, so each holder is read just before the
+    /// `UPDATE`. That needs no transaction: the `UPDATE` compares the owners itself, and an owner who
+    /// holds the lock at the read has held it for all of the critical section.
+    pub(super) fn release_together(&self, batch: &[&Lock]) -> Step {
+        let Self { locks, now, .. } = self;
+        let (mut reads, mut rows) = (String::new(), Vec::new());
+        for lock in batch {
+            let (key, owner) = (literal(&lock.key), literal(&lock.owner));
+            let holder = self.holder(&key);
+            reads += &format!("SELECT {owner} = ({holder}), ({holder}); ");
+            rows.push(format!("name = {key} AND owner = {owner}"));
+        }
+        let ours = rows.join(" OR ");
+        let sql = format!(
+            "{reads}UPDATE {locks} FORCE INDEX (PRIMARY) SET owner = '', expires = {now} \
+             WHERE ({ours}) AND expires > {now}"
+        );
+        let keys: Vec<_> = batch.iter().map(|lock| Arc::clone(&lock.key)).collect();
+        // One result set for each read, and one for the check of the role.
+        Step { results: batch.len() + 1, ..self.writing(&keys, &sql) }
     }
 
     /// Reads the keys of some locks that have been free for an hour.
@@ -339,6 +366,7 @@ mod tests {
             tables.issue_token(&lock, Some(Duration::from_secs(1))),
             tables.renew(&[Renewal::new(lock.clone(), Duration::from_secs(1))]),
             tables.release(&lock),
+            tables.release_together(&[&lock]),
             tables.delete_old(slice::from_ref(&lock.key)),
             tables.inspect(&lock.key),
             tables.list(&lock.key, &lock.key),

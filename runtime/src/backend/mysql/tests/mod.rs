@@ -3,6 +3,7 @@
 mod contention;
 mod database;
 mod faults;
+mod releases;
 mod tables;
 mod upkeep;
 
