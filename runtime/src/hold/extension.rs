@@ -16,25 +16,28 @@ pub(crate) async fn extend(
     wanted: Duration,
 ) -> StoreResult<Renewed> {
     let channel = client.channel().await?;
+    // Only now, since connecting may have been slow.
     let sent_at = client.now();
     let wanted = match client.capabilities.expiry {
         Expiry::WithSession(lease) => lease,
         Expiry::WithLease | Expiry::WithProcess => wanted,
     };
-    // Capped only now, since connecting may have been slow.
-    let wanted = wanted.min(lease.limit().since(sent_at));
-    // The hold may have ended meanwhile, and passed the lock on under the same owner. Under the
-    // table's mutex, either this sees that end, or the end sees this request.
     let asked = client.update(|table| {
-        lease.ask_until(sent_at + wanted);
-        table.watchdog.covering(id, wanted, sent_at).filter(|_| lease.over().is_none())
+        // This is capped at the end of `max_hold` itself. The margin for clock drift is subtracted
+        // once, from the local deadline. A second margin here would let that deadline come before
+        // the hold's limit, and the hold would end as lost.
+        let asked = table.watchdog.covering(id, wanted, sent_at)?;
+        // The hold may have ended meanwhile, and passed the lock on under the same owner. Under the
+        // table's mutex, either this sees that end, or the end sees this request.
+        lease.ask_until(sent_at + wanted.min(asked));
+        lease.over().is_none().then_some(asked)
     });
     let Some(asked) = asked else { return Ok(Renewed::Gone) };
     let replies = channel.renew(&[Renewal::new(lease.lock().clone(), asked)]).await?;
     // There is one answer for each renewal.
     let reply = replies[0];
     if reply.is_renewed() {
-        client.update(|table| table.watchdog.extended(id, sent_at, wanted));
+        client.update(|table| table.watchdog.extended(id, sent_at, wanted.min(asked)));
     }
     Ok(reply)
 }

@@ -135,8 +135,6 @@ impl HeldLock {
 
     /// Renews the lock now for `lease`, which later renewals also use. The lock never lasts beyond
     /// `max_hold`, and a shorter lease does not reduce the time that it already has.
-    /// If it is extended within a few round trips of the end of `max_hold`, the hold may end a few
-    /// milliseconds early, with `Lost` instead of `HoldLimit`.
     ///
     /// # Cancel safety
     ///

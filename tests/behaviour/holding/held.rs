@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use distlock::{HeldLock, LockErrorKind};
+use distlock::testing::MemoryStore;
+use distlock::{HeldLock, LockClient, LockErrorKind};
 use testkit::{Store, eventually, on_every_store, unique_key};
 use tokio::time::Instant;
 
@@ -100,6 +101,21 @@ async fn extend_never_reaches_past_max_hold(store: Store) {
     assert!(ttl <= cap, "{ttl:?}");
     guard.lost().await;
     assert!(start.elapsed() <= cap + slack(&store), "{:?}", start.elapsed());
+    assert_eq!(guard.check().unwrap_err().kind(), LockErrorKind::HoldLimit);
+}
+
+/// The extension covers the rest of `max_hold`, so the hold needs no further renewal.
+#[tokio::test(start_paused = true)]
+async fn hold_that_is_extended_to_the_end_of_max_hold_lasts_that_long() {
+    let store = MemoryStore::new();
+    let client = LockClient::builder().memory_store(store.clone()).build().unwrap();
+    let guard = client.on("k").lease(ms(1_000)).max_hold(ms(1_200)).acquire().await.unwrap();
+    tokio::time::sleep(ms(300)).await;
+
+    guard.extend(ms(60_000)).await.unwrap();
+    store.go_down();
+
+    guard.lost().await;
     assert_eq!(guard.check().unwrap_err().kind(), LockErrorKind::HoldLimit);
 }
 
