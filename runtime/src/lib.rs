@@ -43,6 +43,9 @@ mod util;
 pub mod __simulator {
     pub use crate::client::snapshot::ClientSnapshot;
     pub use crate::util::simulated::{Action, Line, World, set_world};
+
+    pub const MYSQL_SLOTS: u32 = crate::backend::slots::MYSQL_SLOTS;
+    pub const POSTGRES_SLOTS: u32 = crate::backend::slots::POSTGRES_SLOTS;
 }
 
 pub use call::guard::LockGuard;

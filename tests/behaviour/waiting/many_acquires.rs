@@ -6,7 +6,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use distlock::{LockClient, LockError, LockErrorKind, LockGuard};
-use futures_util::future::join_all;
+use futures_util::future::{join_all, try_join_all};
 use testkit::{StoreServer, postgres_query, ran_in_own_process};
 use tokio::task::unconstrained;
 
@@ -15,9 +15,10 @@ use crate::common::{LONG, LockText, SOON, ms, poll_once};
 use crate::logged;
 
 on_servers!(callers_who_left_the_queue_cost_no_request: postgres mysql);
-on_servers!(release_waits_only_for_what_is_in_flight: postgres mysql etcd);
+on_servers!(release_waits_only_for_what_is_in_flight: postgres mysql);
 on_servers!(calls_that_are_not_polled_hold_up_no_other: postgres mysql etcd);
 on_servers!(silent_store_ends_all_queued_single_tries: postgres mysql etcd);
+on_servers!(try_locks_of_one_key_hold_up_no_other_key: etcd);
 
 /// No store has more acquires in flight.
 const IN_FLIGHT: usize = 256;
@@ -99,6 +100,27 @@ async fn calls_that_are_not_polled_hold_up_no_other(scene: Scene) {
     assert!(poll_once(calls.as_mut()).await.is_pending());
 
     client.on("other").run(|_| async {}).await.unwrap();
+}
+
+/// etcd gets the requests for one key one at a time, so these try-locks need many round trips.
+async fn try_locks_of_one_key_hold_up_no_other_key(scene: Scene) {
+    let _held = scene.direct.on("hot").lease(10 * LONG).acquire().await.unwrap();
+    let (client, ended) = (scene.connected(LONG).await, Cell::new(0));
+    scene.proxies[0].delay_replies(ms(20));
+    let try_lock = async |_| {
+        assert!(unconstrained(client.on("hot").try_acquire()).await.unwrap().is_none());
+        ended.set(ended.get() + 1);
+    };
+    let mut try_locks = pin!(join_all((0..CALLS).map(try_lock)));
+    assert!(poll_once(try_locks.as_mut()).await.is_pending());
+
+    tokio::select! {
+        biased;
+        _ = try_locks => {}
+        others = try_join_all((0..10).map(|at| call(&client, at, 10 * LONG))) => drop(others.unwrap()),
+    }
+
+    assert!(ended.get() < CALLS / 2, "the other keys waited for {} try-locks", ended.get());
 }
 
 async fn silent_store_ends_all_queued_single_tries(scene: Scene) {

@@ -11,7 +11,6 @@ use tokio::time::timeout;
 
 use super::requests::{MOST_IN_FLIGHT, Requests};
 use super::sequencer::Sequencer;
-use crate::backend::slots::Slots;
 use crate::backend::{
     Acquired, AdminChannel, BoxFuture, Channel, Contended, Holder, Issued, ListPage, Lock,
     Occupancy, Released, Renewal, Renewed, Replaced, StoreError, StoreResult,
@@ -25,8 +24,6 @@ pub(super) struct EtcdChannel {
     /// Bounds the requests in flight. In a burst, they would all be slow together, and the first to
     /// time out would close the connection for all.
     in_flight: Arc<Semaphore>,
-    /// Keeps a burst of acquires from queueing for `in_flight` ahead of other requests.
-    slots: Slots,
     /// The runtime that runs the requests.
     runtime: Handle,
     /// The listener task, if this channel delivers events. Aborted when the channel is dropped.
@@ -52,7 +49,6 @@ impl EtcdChannel {
             requests,
             sequencer: Arc::default(),
             in_flight,
-            slots: Slots::new(MOST_IN_FLIGHT as u32..=MOST_IN_FLIGHT as u32),
             runtime: Handle::current(),
             listener,
         }
@@ -146,10 +142,6 @@ impl Channel for EtcdChannel {
 
     fn retire(&self, _key: &str) {
         self.requests.session.close();
-    }
-
-    fn slots(&self) -> Option<&Slots> {
-        Some(&self.slots)
     }
 
     fn delivers_events(&self) -> bool {

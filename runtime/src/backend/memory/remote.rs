@@ -85,7 +85,7 @@ async fn open_line(reporter: Reporter) -> StoreResult<Arc<dyn Line>> {
 
 impl RemoteChannel {
     fn new(line: Arc<dyn Line>, far: Arc<dyn Channel>) -> Self {
-        Self { slots: line.slots().map(|most| Slots::new(1..=most)), line, far }
+        Self { slots: line.slots().map(Slots::new), line, far }
     }
 
     /// Has `request` take effect when it arrives. The memory store answers at the first poll.

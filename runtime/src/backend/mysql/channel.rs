@@ -1,7 +1,6 @@
 //! `Channel` and `AdminChannel` on one connection to MariaDB or MySQL.
 
 use std::collections::HashMap;
-use std::ops::RangeInclusive;
 use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +12,7 @@ use super::connection::Connection;
 use super::row::TextRow;
 use super::step::{PAGE, Step, Tables, random};
 use crate::backend::error::MIGRATE;
-use crate::backend::slots::Slots;
+use crate::backend::slots::{MYSQL_SLOTS, Slots};
 use crate::backend::toolkit::reporter::Reporter;
 use crate::backend::{
     Acquired, AdminChannel, BoxFuture, Channel, Contended, Holder, Issued, ListPage, Lock,
@@ -37,7 +36,7 @@ impl MysqlChannel {
         reporter: Reporter,
     ) -> StoreResult<Self> {
         let connection = Connection::open(config, reporter.clone()).await?;
-        Ok(Self { connection, is_listening, reporter, slots: Slots::new(SLOTS) })
+        Ok(Self { connection, is_listening, reporter, slots: Slots::new(MYSQL_SLOTS) })
     }
 
     fn tables(&self) -> &Tables {
@@ -292,9 +291,6 @@ fn holder(row: &TextRow, column: usize) -> Option<Holder> {
 fn malformed() -> StoreError {
     StoreError::transient("the database sent an unexpected reply")
 }
-
-/// A message has room for about 64 acquires. Each is a commit, so on a slow disk a few are enough.
-const SLOTS: RangeInclusive<u32> = 8..=64;
 
 /// For how long a locked row may hold up a batch of renewals, before they are sent one by one.
 const BATCH_HELD_UP: Duration = Duration::from_millis(10);

@@ -8,7 +8,7 @@ use super::call::{Call, duration, millis, number, owner, text};
 use super::connection::Connection;
 use super::groups::{self, COMMITS_IN_FLIGHT, GroupBatches, contended};
 use super::renewals::{self, lease_millis, renewed};
-use crate::backend::slots::Slots;
+use crate::backend::slots::{POSTGRES_SLOTS, Slots};
 use crate::backend::toolkit::batch::{Batcher, LARGEST_BATCH};
 use crate::backend::{
     Acquired, AdminChannel, BoxFuture, Channel, Contended, Holder, Issued, Lock, Released, Renewal,
@@ -32,7 +32,7 @@ impl PostgresChannel {
             is_for_contenders,
             acquires: Arc::default(),
             groups: Arc::default(),
-            slots: Slots::new(LARGEST_BATCH as u32..=(COMMITS_IN_FLIGHT * LARGEST_BATCH) as u32),
+            slots: Slots::new(POSTGRES_SLOTS),
         }
     }
 
@@ -153,3 +153,7 @@ impl Channel for PostgresChannel {
         Some(self)
     }
 }
+
+// With fewer slots, batches would not fill. With more, acquires would queue in the batcher, which
+// cannot skip the callers who are short of time.
+const _: () = assert!(POSTGRES_SLOTS as usize == COMMITS_IN_FLIGHT * LARGEST_BATCH);

@@ -1,19 +1,28 @@
-//! Bounds the acquires in flight on a channel, for stores that commit each to a disk.
+//! Limits the acquires in flight on a channel, for stores that commit each acquire to a disk.
 //!
-//! A request that was sent cannot be recalled or passed. So the excess waits here, where a caller
-//! who leaves costs nothing, and where releases, renewals and the tokens of holders pass it.
+//! A request that was sent can be neither recalled nor overtaken. Without a limit, a burst would fill
+//! the connection with the acquires of callers who have long timed out. So an acquire needs a *slot*
+//! before it is sent, and a channel has a fixed number of them. Callers without a slot wait in this
+//! queue, where one who leaves costs the store nothing. Releases, renewals and a holder's request for
+//! its token need no slot.
 //!
-//! * **A reply frees its slot and all earlier ones**, since a store works in order. So a caller who
-//!   leaves frees nothing, and one that is not polled, or waits for a locked row, blocks nobody. If
-//!   no caller reports a reply, a read is sent to get one.
-//! * **Callers are served in order, until the first has too little time left for a reply.** From
-//!   then until the queue is empty it is *behind*, and those go first who can expect a reply
-//!   within half of their wait. Otherwise each slot would go to a caller about to leave.
-//! * **Nobody is refused.** Those who were passed over get the slots that nobody else wants.
+//! * **A reply frees its slot and all earlier ones**, since a store works in order. A caller who
+//!   leaves frees nothing, because its request still occupies the store. A caller that is no longer
+//!   polled, or that waits for a locked row, blocks nobody, because a later reply frees its slot. If no
+//!   caller reports a reply, the [`Prober`] sends a read to get one.
+//! * **Callers are served in order, until a `wait` proves too short**: its caller reaches the front
+//!   with too little time left for a reply. Under lasting overload that would be true of every caller,
+//!   and nobody would be served. So until the queue is empty, a caller whose `wait` is no longer than
+//!   that one is skipped, unless it can expect its reply within half of its `wait`. A caller with a
+//!   longer `wait` keeps its place, since nothing shows yet that it will run out of time.
+//! * **Nobody is refused.** Skipped callers get the slots that nobody else wants, newest first.
+//!
+//! The queue in `protocol/waiters/` also skips callers who are short of time. It has the callers of
+//! one key, who wait for another holder, and a caller that it skips is never served. This queue has the
+//! callers of all keys, who wait for the disk.
 
 use std::collections::VecDeque;
 use std::mem;
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,8 +43,6 @@ pub(crate) struct Slots(Arc<Mutex<State>>);
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Slot {
     number: u64,
-    /// How many were taken at that time, with this one.
-    in_flight: u32,
     taken_at: Instant,
 }
 
@@ -46,31 +53,35 @@ pub(crate) enum Turn {
     Within(Duration),
     /// In order, however long that takes.
     Unlimited,
-    /// Ahead of the others: its call has other keys already, which are wasted if it fails.
+    /// Ahead of the callers above, and in order with its own kind. Its call already holds another key,
+    /// whose commit is wasted if this acquire comes too late.
     First,
 }
 
 /// Invariant: while a caller waits, no slot is free, and there is a [`Prober`].
 #[derive(Debug)]
 struct State {
-    bounds: RangeInclusive<u32>,
     limit: u32,
     /// The number of the last slot that was taken, and of the last that was freed.
     taken: u64,
     freed: u64,
+    /// How long the latest reply took, which is the estimate for the next.
     last_trip: Duration,
-    fastest_trip: Duration,
-    waiting: VecDeque<Waiter>,
-    passed_over: VecDeque<Waiter>,
-    is_behind: bool,
+    /// The callers with [`Turn::First`]. Each of the three queues has its oldest caller at the front.
+    further_keys: VecDeque<SlotRequest>,
+    waiting: VecDeque<SlotRequest>,
+    skipped: VecDeque<SlotRequest>,
+    /// The longest `wait` that has proved too short since the queues were last empty.
+    longest_failed_wait: Duration,
     has_prober: bool,
     /// How many callers have left without a slot since the last report.
     unserved: u64,
     next_report: Instant,
 }
 
+/// A caller that waits for a slot.
 #[derive(Debug)]
-struct Waiter {
+struct SlotRequest {
     since: Instant,
     wait: Duration,
     slot: oneshot::Sender<Slot>,
@@ -83,19 +94,17 @@ struct Prober {
 }
 
 impl Slots {
-    /// Within `bounds`, there are as many slots as keep the store busy for [`BACKLOG`].
     #[allow(dead_code, reason = "the stores that need it are optional")]
-    pub(crate) fn new(bounds: RangeInclusive<u32>) -> Self {
+    pub(crate) fn new(limit: u32) -> Self {
         Self(Arc::new(Mutex::new(State {
-            limit: *bounds.end(),
-            bounds,
+            limit,
             taken: 0,
             freed: 0,
             last_trip: Duration::ZERO,
-            fastest_trip: Duration::MAX,
+            further_keys: VecDeque::new(),
             waiting: VecDeque::new(),
-            passed_over: VecDeque::new(),
-            is_behind: false,
+            skipped: VecDeque::new(),
+            longest_failed_wait: Duration::ZERO,
             has_prober: false,
             unserved: 0,
             next_report: Instant::now(),
@@ -120,11 +129,11 @@ impl Slots {
             if state.has_room() {
                 return Some(state.take());
             }
-            let waiter = Waiter { since: Instant::now(), wait: Duration::MAX, slot };
+            let request = SlotRequest { since: Instant::now(), wait: Duration::MAX, slot };
             match turn {
-                Turn::Within(wait) => state.waiting.push_back(Waiter { wait, ..waiter }),
-                Turn::Unlimited => state.waiting.push_back(waiter),
-                Turn::First => state.waiting.push_front(waiter),
+                Turn::Within(wait) => state.waiting.push_back(SlotRequest { wait, ..request }),
+                Turn::Unlimited => state.waiting.push_back(request),
+                Turn::First => state.further_keys.push_back(request),
             }
             mem::replace(&mut state.has_prober, true)
         };
@@ -142,21 +151,18 @@ impl Slots {
         }
         let now = Instant::now();
         state.freed = slot.number;
-        state.adapt(slot.in_flight, now - slot.taken_at);
+        state.last_trip = now - slot.taken_at;
         let mut served = Vec::new();
         while state.has_room()
-            && let Some(waiter) = state.next(now)
+            && let Some(request) = state.next(now)
         {
-            served.push((waiter, state.take()));
-        }
-        if state.taken == state.freed {
-            state.start_over();
+            served.push((request, state.take()));
         }
         // Wakers run outside the mutex.
         drop(state);
-        for (waiter, slot) in served {
+        for (request, slot) in served {
             // If the caller has just left, a later reply frees its slot.
-            let _ = waiter.slot.send(slot);
+            let _ = request.slot.send(slot);
         }
     }
 
@@ -181,61 +187,41 @@ impl State {
     }
 
     fn last_slot(&self) -> Slot {
-        let in_flight = (self.taken - self.freed) as u32;
-        Slot { number: self.taken, in_flight, taken_at: Instant::now() }
+        Slot { number: self.taken, taken_at: Instant::now() }
     }
 
-    /// Sets the limit by the `trip` of a request that was one of so many `in_flight`.
-    fn adapt(&mut self, in_flight: u32, trip: Duration) {
-        self.last_trip = trip;
-        self.fastest_trip = self.fastest_trip.min(trip);
-        // Distance is no backlog. It counts twice, as a request may wait for the batch before it.
-        let backlog = trip.saturating_sub(2 * self.fastest_trip).max(Duration::from_nanos(1));
-        let fitting = (BACKLOG * in_flight).div_duration_f64(backlog) as u32;
-        // It grows by steps: where replies come in bunches, one quick trip proves little.
-        self.set_limit(fitting.min(self.limit + 1));
-    }
-
-    /// Sets the limit of an idle channel. A burst is sent before any reply can lower it, so it starts
-    /// low, unless the store is so distant that two round trips to let it grow cost a [`BACKLOG`].
-    fn start_over(&mut self) {
-        let share = (2 * self.fastest_trip).div_duration_f64(BACKLOG).max(0.25);
-        self.set_limit((f64::from(*self.bounds.end()) * share) as u32);
-    }
-
-    fn set_limit(&mut self, limit: u32) {
-        self.limit = limit.clamp(*self.bounds.start(), *self.bounds.end());
-    }
-
-    /// Takes the waiter that gets the next slot out of the queue.
-    fn next(&mut self, now: Instant) -> Option<Waiter> {
-        while self.passed_over.front().is_some_and(|oldest| oldest.has_left(now)) {
-            self.passed_over.pop_front();
+    /// Removes the request that gets the next slot from its queue.
+    fn next(&mut self, now: Instant) -> Option<SlotRequest> {
+        // Under lasting overload nothing else removes the oldest of the skipped callers.
+        while self.skipped.front().is_some_and(|oldest| oldest.has_left(now)) {
+            self.skipped.pop_front();
             self.unserved += 1;
         }
-        while let Some(first) = self.waiting.pop_front() {
+        while let Some(first) = self.further_keys.pop_front().or_else(|| self.waiting.pop_front()) {
             let answered_after = now - first.since + self.last_trip;
-            self.is_behind |= answered_after > first.wait;
+            if answered_after > first.wait {
+                self.longest_failed_wait = self.longest_failed_wait.max(first.wait);
+            }
             if first.has_left(now) {
                 self.unserved += 1;
-            } else if self.is_behind && answered_after > first.wait / 2 {
-                self.passed_over.push_back(first);
+            } else if first.wait <= self.longest_failed_wait && answered_after > first.wait / 2 {
+                self.skipped.push_back(first);
             } else {
                 return Some(first);
             }
         }
-        while let Some(newest) = self.passed_over.pop_back() {
+        while let Some(newest) = self.skipped.pop_back() {
             if !newest.has_left(now) {
                 return Some(newest);
             }
             self.unserved += 1;
         }
-        self.is_behind = false;
+        self.longest_failed_wait = Duration::ZERO;
         None
     }
 }
 
-impl Waiter {
+impl SlotRequest {
     fn has_left(&self, now: Instant) -> bool {
         self.slot.is_closed() || now - self.since >= self.wait
     }
@@ -269,15 +255,25 @@ impl Drop for Prober {
         if !self.is_done {
             let mut state = self.slots.0.lock();
             state.has_prober = false;
-            let given_up = [mem::take(&mut state.waiting), mem::take(&mut state.passed_over)];
+            let State { further_keys, waiting, skipped, .. } = &mut *state;
+            let given_up = [further_keys, waiting, skipped].map(mem::take);
             drop(state);
             drop(given_up);
         }
     }
 }
 
-/// For about how long a request may wait behind those in flight.
-const BACKLOG: Duration = Duration::from_millis(100);
+// The stores' limits are here because the simulator uses them too, and it builds neither store.
+
+/// On MariaDB and MySQL each acquire is a commit of its own, and all that are in flight must fit well
+/// into a caller's `wait`: 32 commits of 30 ms take a second. A lower limit would serve fewer calls on a
+/// distant server, which gets at most this many acquires in each round trip.
+#[allow(dead_code, reason = "the store is optional")]
+pub(crate) const MYSQL_SLOTS: u32 = 32;
+
+/// On PostgreSQL concurrent acquires share a commit, and these fill the batches that are in flight.
+#[allow(dead_code, reason = "the store is optional")]
+pub(crate) const POSTGRES_SLOTS: u32 = 256;
 
 /// Longer than a busy runtime takes to run the callers that have got a slot or a reply.
 const PROBE_AFTER: Duration = Duration::from_millis(20);

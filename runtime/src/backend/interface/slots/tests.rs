@@ -22,7 +22,7 @@ struct Store {
 impl Store {
     fn new(commit: Duration, round_trip: Duration) -> Self {
         let busy_until = Arc::new(Mutex::new(Instant::now()));
-        Self { slots: Slots::new(8..=64), commit, round_trip, busy_until }
+        Self { slots: Slots::new(MYSQL_SLOTS), commit, round_trip, busy_until }
     }
 
     fn request(&self, work: Duration) -> tokio::time::Sleep {
@@ -41,7 +41,9 @@ impl Store {
     /// How many of `calls` calls with so many `keys`, one after each `gap`, succeed in time.
     async fn serves(&self, calls: u32, gap: Duration, keys: usize) -> usize {
         let call = async |at| {
-            sleep(gap * at).await;
+            if !gap.is_zero() {
+                sleep(gap * at).await;
+            }
             let all = async {
                 self.acquire(Turn::Within(WAIT)).await;
                 join_all((1..keys).map(|_| self.acquire(Turn::First))).await;
@@ -81,14 +83,44 @@ async fn burst_that_fits_its_wait_is_served_whole_beside_later_calls() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn single_try_is_not_passed_over() {
+async fn caller_with_a_short_wait_makes_no_patient_caller_be_skipped() {
+    let store = Store::new(ms(5), ms(4));
+    let impatient = timeout(ms(100), store.acquire(Turn::Within(ms(100))));
+    let burst = async {
+        tokio::join!(biased; store.serves(90, Duration::ZERO, 1), impatient, store.serves(90, Duration::ZERO, 1))
+    };
+
+    let ((before, impatient, after), steady) =
+        tokio::join!(biased; burst, store.serves(300, ms(6), 1));
+
+    assert!(impatient.is_err());
+    assert_eq!((before, after, steady), (90, 90, 300));
+}
+
+#[tokio::test(start_paused = true)]
+async fn further_keys_go_first_in_their_order_of_arrival() {
+    let store = Store { slots: Slots::new(1), ..Store::new(ms(5), ms(4)) };
+    store.slots.try_take().unwrap();
+    let served = Mutex::new(Vec::new());
+    let acquire = async |(name, turn)| {
+        store.acquire(turn).await;
+        served.lock().push(name);
+    };
+
+    join_all([("new", Turn::Unlimited), ("a", Turn::First), ("b", Turn::First)].map(acquire)).await;
+
+    assert_eq!(*served.lock(), ["a", "b", "new"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn try_lock_is_not_skipped() {
     let store = Store::new(ms(10), ms(4));
-    let single_try = async {
+    let try_lock = async {
         sleep(2 * WAIT).await;
         timeout(WAIT, store.acquire(Turn::Unlimited)).await
     };
 
-    tokio::join!(store.serves(4_000, ms(1), 1), single_try).1.unwrap();
+    tokio::join!(store.serves(4_000, ms(1), 1), try_lock).1.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -96,5 +128,6 @@ async fn distant_store_keeps_all_its_slots() {
     let store = Store::new(Duration::ZERO, ms(200));
     store.acquire(Turn::Unlimited).await;
 
-    assert_eq!(store.serves(4 * 64, Duration::ZERO, 1).await, 4 * 64);
+    let calls = 4 * MYSQL_SLOTS;
+    assert_eq!(store.serves(calls, Duration::ZERO, 1).await, calls as usize);
 }
