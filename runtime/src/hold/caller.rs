@@ -308,7 +308,13 @@ impl Caller {
     pub(crate) fn fail(&self, refusal: Refusal, spent: Duration, call: &CallHistory) -> LockError {
         let (client, key) = (&self.client, &self.key);
         let ticket = if let QueuePlace::Waiting(ticket) = self.place { Some(ticket) } else { None };
-        let mut report = client.table().waiters.report(key, self.begun_at, ticket);
+        let mut report = client.update(|table| {
+            let mut report = table.waiters.report(key, self.begun_at, ticket);
+            // Under the same lock: if the release ended in between, its owner would count as a holder.
+            report.is_given_up =
+                report.owner.as_ref().is_some_and(|it| table.releases.gives_up(it));
+            report
+        });
         let verdict = refusal.verdict(client, key, &mut report, &self.history, call);
         client.update(|table| {
             let by_name = &mut table.stats;

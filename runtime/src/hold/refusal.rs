@@ -76,8 +76,6 @@ impl Refusal {
     ///    fencing token or its other keys, which is not the store's fault.
     /// 6. `wait` ended before the store answered, but the try before it had found a holder: busy.
     /// 7. `wait` ended before the store answered, and nothing points to other callers: not busy.
-    ///
-    /// Locks the table.
     pub(crate) fn verdict(
         &self,
         client: &ClientState,
@@ -87,9 +85,7 @@ impl Refusal {
         call: &CallHistory,
     ) -> Verdict {
         let is_abandoned = |owner: &Arc<str>| {
-            history.is_abandoned(owner)
-                || ends_with_own_hold(client, owner)
-                || client.table().releases.gives_up(owner)
+            history.is_abandoned(owner) || ends_with_own_hold(client, owner) || report.is_given_up
         };
         if matches!(self, Self::TimedOut)
             && !history.was_contended
