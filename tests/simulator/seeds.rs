@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::thread;
 
-use simulator::{Rewrite, Rule, Run, StoreKind};
+use simulator::{Liveness, Rewrite, Rule, Run, StoreKind};
 
 #[test]
 fn no_rule_is_broken_on_the_memory_store() {
@@ -25,6 +25,17 @@ fn no_rule_is_broken_on_the_memory_store_with_more_seeds() {
 #[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 fn no_rule_is_broken_on_redis_with_more_seeds() {
     expect_no_breach(StoreKind::Redis, 20..200);
+}
+
+#[test]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
+fn every_call_is_served_that_the_store_has_capacity_for() {
+    let mut required = 0;
+    for outcome in (0..100).map(Liveness::check) {
+        assert!(outcome.failure.is_none(), "{}", outcome.failure.unwrap_or_default());
+        required += outcome.required;
+    }
+    assert!(required > 10_000, "only {required} calls had to be served");
 }
 
 /// In these runs a slot is freed just as a wait for it ends, in a process whose clock is slow.

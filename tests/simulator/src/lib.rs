@@ -4,6 +4,8 @@
 //! delays), what the [`users`] of each process do, the order of all [`tasks`], and the [`faults`] of
 //! the [`network`] and the processes. After every step, the [`judge`] looks into the clients and the
 //! [`store`].
+//!
+//! The check of [`liveness`] is separate, with a workload and a network of its own.
 
 #![allow(rustdoc::private_intra_doc_links, reason = "the page is for those who read the code")]
 
@@ -17,6 +19,7 @@ mod duties;
 mod faults;
 mod judge;
 mod line;
+mod liveness;
 mod mutants;
 mod nesting;
 mod network;
@@ -29,6 +32,7 @@ mod users;
 mod world;
 
 pub use self::judge::Rule;
+pub use self::liveness::Liveness;
 pub use self::mutants::{Mutant, explained_mutants, script_mutants};
 pub use self::store::{Rewrite, StoreKind};
 use self::world::Simulation;

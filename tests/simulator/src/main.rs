@@ -5,13 +5,14 @@
 //! cargo run -p distlock-simulator -- --from 0 --seeds 1000      these seeds
 //! cargo run -p distlock-simulator -- --store redis --seed 7     the whole trace of one
 //! cargo run --release -p distlock-simulator -- --mutants 20000  that many seeds for each mutant of the scripts
+//! cargo run --release -p distlock-simulator -- --liveness 20000 that many fresh seeds for the check of liveness
 //! ```
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use simulator::{Run, StoreKind, explained_mutants, script_mutants};
+use simulator::{Liveness, Run, StoreKind, explained_mutants, script_mutants};
 
 struct Arguments {
     stores: Vec<StoreKind>,
@@ -19,19 +20,27 @@ struct Arguments {
     seeds: u64,
     time: Duration,
     shows_trace: bool,
-    has_mutants: bool,
+    check: Check,
+}
+
+enum Check {
+    Liveness,
+    Mutants,
+    Safety,
 }
 
 fn main() -> ExitCode {
     let Some(arguments) = Arguments::parse() else {
         eprintln!(
-            "usage: simulate [--store memory|redis] [--minutes N | --from N --seeds N | --seed N | --mutants N]"
+            "usage: simulate [--store memory|redis] [--minutes N | --from N --seeds N | --seed N | --mutants N | --liveness N]"
         );
         return ExitCode::from(2);
     };
-    let Arguments { stores, from, seeds, time, shows_trace, has_mutants } = arguments;
-    if has_mutants {
-        return try_mutants(seeds);
+    let Arguments { stores, from, seeds, time, shows_trace, check } = arguments;
+    match check {
+        Check::Liveness => return check_liveness(from, seeds),
+        Check::Mutants => return try_mutants(seeds),
+        Check::Safety => {}
     }
     let runs = (from..)
         .take(seeds as usize)
@@ -59,6 +68,22 @@ fn main() -> ExitCode {
         start.elapsed(),
         count - failed
     );
+    ExitCode::from(u8::from(failed > 0))
+}
+
+fn check_liveness(from: u64, seeds: u64) -> ExitCode {
+    println!("from seed {from}");
+    let mut failed = 0;
+    for (count, seed) in (1..=seeds).zip(from..) {
+        if let Some(failure) = Liveness::check(seed).failure {
+            failed += 1;
+            println!("{failure}");
+        }
+        if count % 1_000 == 0 {
+            println!("{count} seeds");
+        }
+    }
+    println!("{} passed, {failed} failed", seeds - failed);
     ExitCode::from(u8::from(failed > 0))
 }
 
@@ -96,17 +121,20 @@ impl Arguments {
             seeds: u64::MAX,
             time: Duration::from_secs(60),
             shows_trace: false,
-            has_mutants: false,
+            check: Check::Safety,
         };
         let mut words = std::env::args().skip(1);
         while let Some(name) = words.next() {
             let value = words.next()?;
             match &*name {
                 "--from" => parsed.from = value.parse().ok()?,
+                "--liveness" => {
+                    (parsed.seeds, parsed.check) = (value.parse().ok()?, Check::Liveness)
+                }
                 "--minutes" => {
                     parsed.time = Duration::from_secs(value.parse::<u64>().ok()?.checked_mul(60)?);
                 }
-                "--mutants" => (parsed.seeds, parsed.has_mutants) = (value.parse().ok()?, true),
+                "--mutants" => (parsed.seeds, parsed.check) = (value.parse().ok()?, Check::Mutants),
                 "--seed" => {
                     (parsed.from, parsed.seeds, parsed.shows_trace) =
                         (value.parse().ok()?, 1, true);
