@@ -1,4 +1,4 @@
-//! The shared view of one hold: for the wrapper around its body, the watchdog, and every
+//! The shared view of one hold: for the future that polls the locked function, the watchdog, and every
 //! [`HeldLock`](crate::HeldLock).
 //!
 //! All atomics of a hold are here. The deadline only ever grows while the hold lives, and the
@@ -41,15 +41,17 @@ pub(crate) struct Lease {
     ///
     /// AcqRel on the one transition away from zero: the first token counts for the whole hold.
     token: AtomicU64,
-    /// When `max_hold` ends, in nanoseconds of `clock`. Relaxed: it changes only before the body begins.
+    /// When `max_hold` ends, less any margin for clock drift, in nanoseconds of `clock`. Relaxed: it
+    /// changes only before the locked function begins.
     limit: AtomicU64,
     /// Until when the key stays in the store, also after the release: the end of `min_hold` in nanoseconds of
     /// `clock`, or zero.
     ///
     /// Relaxed, since no other memory is read by it.
     stays_until: AtomicU64,
-    /// The latest end that an `extend` or a nested `min_hold` has asked for, answered or not.
-    /// Like `stays_until`.
+    /// The latest end that an `extend` or a nested `min_hold` has asked for, in nanoseconds of `clock`,
+    /// or zero. The store may keep the lock until then even if the request got no reply, so a release
+    /// must be retried for that long. Relaxed, since no other memory is read by it.
     asked_until: AtomicU64,
     /// The state that only few holds need. It shares one mutex, to keep a `Lease` small.
     rare: Mutex<Rare>,
@@ -277,7 +279,8 @@ pub(crate) enum HoldEnd {
 }
 
 impl HoldEnd {
-    /// The error for a body that was stopped by this end of `lease`, or with `completed` ran past it.
+    /// The error for a locked function whose `lease` has ended in this way. `completed` says whether
+    /// the function ran to its end all the same, instead of being stopped.
     #[cold]
     pub(crate) fn error(self, lease: &Lease, completed: bool) -> LockError {
         let (kind, message) = match self {

@@ -31,7 +31,7 @@ pub struct Acquire {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OnUnavailable {
     Error,
-    /// The body runs without a lock. The user must opt in at the call site.
+    /// The function runs without a lock. The user must opt in at the call site.
     RunUnlocked,
 }
 
@@ -124,7 +124,8 @@ impl Acquire {
 
     #[cold]
     fn refuse(&self, FailedCall { error, attempt }: FailedCall) -> Result<Entries, LockError> {
-        // The error of an outage names an owner only if that may still hold the lock.
+        // If the error of an outage names an owner, that owner may still hold the lock. The function
+        // must not run unlocked beside it, so the call fails despite `run_unlocked`.
         if self.on_unavailable == OnUnavailable::RunUnlocked
             && error.is_outage()
             && error.owner().is_none()
@@ -137,7 +138,8 @@ impl Acquire {
         let error = name_held_keys(error).of_lock(attempt.name());
         attempt.refused(&error);
         warn_if_cut_short(&error);
-        // The body runs without the lock, but only to call its fallback.
+        // If the call has a fallback, its future is polled without the lock, but only to call that
+        // fallback.
         self.cells.refuse(error).map(|()| Entries::none())
     }
 }

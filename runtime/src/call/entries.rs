@@ -20,8 +20,8 @@ use crate::scope::{self, Inside};
 #[cfg(feature = "blocking")]
 use crate::state::ClientState;
 
-/// The locks that a body runs under: one entry for each key, or none if the body runs unlocked. A
-/// hold is released when its last entry ends.
+/// The locks of a call: one entry for each key, or none if its function runs unlocked. A hold is
+/// released when its last entry ends.
 pub struct Entries {
     /// In the order of their keys.
     entries: SmallVec<[Entry; 1]>,
@@ -76,7 +76,7 @@ impl Entered {
 }
 
 impl Entries {
-    /// No entry, for a body that runs unlocked.
+    /// No entry, for a function that runs unlocked.
     pub(crate) fn none() -> Self {
         let Settings { release, strict, .. } = Settings::DEFAULT;
         Self { entries: SmallVec::new(), frames: None, release, strict }
@@ -103,14 +103,14 @@ impl Entries {
     ///
     /// # Panics
     ///
-    /// If there is no entry. For a body that may run unlocked, the macros call
+    /// If there is no entry. For a function that may run unlocked, the macros call
     /// [`held_if_locked`](Self::held_if_locked).
     #[must_use]
     pub fn held(&self) -> HeldLock {
         self.held_if_locked().expect("a body that cannot run unlocked has an entry")
     }
 
-    /// The body's view of the lock, or `None` if it runs unlocked.
+    /// The function's view of the lock, or `None` if the function runs unlocked.
     #[must_use]
     pub fn held_if_locked(&self) -> Option<HeldLock> {
         self.frames.clone().map(HeldLock::new)
@@ -138,7 +138,7 @@ impl Entries {
         self.entries.len()
     }
 
-    /// Whether the body runs without a lock of its own.
+    /// Whether the function runs without a lock of its own.
     pub(crate) fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
@@ -169,8 +169,8 @@ impl Entries {
         self.frames().iter().filter(|frame| frame.cancels())
     }
 
-    /// Makes the keys stay for `min_hold` from now, whenever their holds began. Not if one has ended:
-    /// then the body never runs.
+    /// Makes the keys stay for `min_hold` from now, whenever their holds began. Does nothing if one of
+    /// the holds has ended: the locked function will not run then, so no key needs to stay.
     pub(crate) fn keep_for(&self, min_hold: Duration) {
         if min_hold.is_zero() || self.frames().iter().any(|frame| frame.over().is_some()) {
             return;
@@ -250,8 +250,8 @@ impl Leaving {
         self.holds.first().map(Hold::client)
     }
 
-    /// Keeps the first loss as the outcome. Only with `strict` is it an error that the body ran to its
-    /// end without its lock.
+    /// Keeps the first loss as the outcome. Only with `strict` is it an error that the function ran to
+    /// its end without its lock.
     fn note(&mut self, outcome: Result<(), LockError>) {
         if self.strict && self.outcome.is_ok() {
             self.outcome = outcome;
@@ -280,5 +280,7 @@ impl Leaving {
     }
 }
 
-/// How many requests one call has in flight, and how many releases its drop sends by itself.
+/// The most requests that one call has in flight. It is also the most releases that a dropped call
+/// sends itself: the driver sends those of any further keys, so that the drop does not block its
+/// thread.
 pub(super) const CONCURRENT_KEYS: usize = 256;

@@ -1,4 +1,5 @@
-//! The future of a locked call: a body, from the wait for its locks to their release.
+//! The future of a locked call, from the wait for its locks, through the locked function, to their
+//! release.
 
 use std::fmt;
 use std::future::Future;
@@ -20,12 +21,13 @@ use crate::util::polling::polled_after_end;
 pin_project! {
     /// The future of a locked call.
     ///
-    /// It owns the body from the start, so that the body's captures are stored only once. It is a
-    /// single type, since each wrapper brings nested calls closer to the compiler's recursion
+    /// It owns the locked function's future from the start, so that its captures are stored only once.
+    /// It is a single type, since each wrapper brings nested calls closer to the compiler's recursion
     /// limit.
     ///
-    /// Dropping it drops the body first and releases then: `body` stands before `stage`.
-    // Hidden: fields of a variant cannot be documented in here.
+    /// When it is dropped, the locked function's variables must be dropped before the locks are
+    /// released. Fields drop in order, so `body` is declared before `stage`, which owns the locks.
+    // Hidden from the docs, because `pin_project!` accepts no doc comments on the fields of a variant.
     #[doc(hidden)]
     #[project = RunningProj]
     #[must_use = "futures do nothing unless polled"]

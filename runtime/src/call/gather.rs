@@ -257,7 +257,8 @@ impl Gathering {
     fn settings(&self, wanted: &Wanted) -> Settings {
         let (mut settings, wait) = (self.settings, self.settings.wait());
         let left = wait.saturating_sub(self.client.now().since(self.begun_at));
-        // A zero `wait` means one full try, which would overrun the deadline.
+        // If `wait` has run out, leave one nanosecond, so that the caller times out. Zero would make it
+        // a try-lock, which waits for the store's reply without a time limit and so overruns `wait`.
         settings.set_wait(left.max(wait.min(Duration::from_nanos(1))));
         settings.set_capacity(settings.capacity.or(wanted.capacity));
         settings
@@ -313,6 +314,7 @@ fn give_back(keys: &mut [Wanted]) {
     keys.iter_mut().for_each(|key| key.taken = None);
 }
 
-/// How many of a call's waits may skip ahead to a hot key, and are followed by a try of all others.
-/// Only byte order is sure to get all keys and to waste no request, but one miss may be bad luck.
+/// How many times a call may wait for its hottest key first, and then try all other keys together.
+/// After that it takes the keys one by one in byte order. Only that order is sure to get all keys and
+/// to waste no request. The call gets a second round because one miss may be bad luck.
 const ROUNDS: u8 = 2;

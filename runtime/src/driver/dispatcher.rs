@@ -260,6 +260,7 @@ fn poll_if_holder_is_foreign(contended: Contended) -> Contended {
 /// How long the driver waits for the reply to a release before it stops relying on the channel.
 const ANSWERED_WITHIN: Duration = Duration::from_millis(100);
 
-/// The most contends in flight per shard, and the most releases or batches of them. That fills a round
-/// trip on a typical network, and a renewal never queues behind more.
+/// The most contends in flight for each shard, and likewise the most releases or batches of releases.
+/// That is enough to keep a connection busy on a typical network. Renewals use the same connection, so
+/// the limit also bounds how many of these requests can be ahead of a renewal.
 const REQUESTS_AT_ONCE: usize = 64;

@@ -16,7 +16,8 @@ use crate::util::{own_thread, task};
 
 /// Starts a driver, which the caller registers in the table, and returns its runtime.
 pub(crate) fn start(client: Arc<ClientState>, location: DriverLocation) -> io::Result<Handle> {
-    // A thread makes its driver itself: the table is locked here, and a dropped driver locks it.
+    // The new thread constructs the `Driver` itself. The table is locked here, and dropping a `Driver`
+    // locks it too. If the thread failed to start, dropping a `Driver` made here would deadlock.
     let driver = move || Driver { client, location, is_registered: true };
     if location != DriverLocation::OwnThread {
         let mut driver = driver();

@@ -310,7 +310,8 @@ impl Caller {
         let ticket = if let QueuePlace::Waiting(ticket) = self.place { Some(ticket) } else { None };
         let mut report = client.update(|table| {
             let mut report = table.waiters.report(key, self.begun_at, ticket);
-            // Under the same lock: if the release ended in between, its owner would count as a holder.
+            // Read the holder and its pending release in one update of the table. If the release were
+            // settled between two reads, the owner that it gave up would be reported as a live holder.
             report.is_given_up =
                 report.owner.as_ref().is_some_and(|it| table.releases.gives_up(it));
             report
@@ -341,7 +342,8 @@ impl Caller {
             .with_waited(client.now().since(self.begun_at - spent));
         self.record(&error);
         match verdict {
-            // Only the caller is told of this holder. Operators see what the wait itself has found.
+            // The holder from the earlier try is added only after `record`. So the calling code gets a
+            // busy error, while the log and the page for operators show what the wait itself has found.
             Verdict::BusyAtLastTry(holder) => error.with_owner(Some(holder)).busy(),
             _ => error,
         }

@@ -107,7 +107,8 @@ impl<'a> DirectTry<'a> {
                 let text = format!("nobody holds the lock, but {reason}; try again");
                 return Err(StoreError::transient(text).into());
             }
-            // Nodes of a quorum may still have this owner.
+            // Some nodes of a quorum may still have this owner from the failed request. The retry must
+            // not mistake it for another holder.
             self.remember_owner();
             Box::pin(self.pause(retries)).await?;
             retries += 1;
@@ -370,7 +371,8 @@ impl Drop for Unanswered<'_> {
     fn drop(&mut self) {
         if let Some(channel) = self.channel {
             let settled_by = SettledBy::AnswerOn(Arc::clone(channel));
-            // The request may be taking effect right now.
+            // The request may take effect as late as now, so its lock may last for a whole lease from
+            // now. The release is retried until then.
             let until = self.client.now() + self.lease;
             release::in_background(self.client, Release::new(self.lock.clone(), settled_by, until));
         }
@@ -382,7 +384,9 @@ fn new_lock(client: &ClientState, key: &Arc<str>, settings: &Settings) -> Lock {
     let kind = settings.capacity.kind();
     let mut owner = client.instance.new_owner_of(kind.limit());
     if kind.is_exclusive() && !settings.min_hold().is_zero() {
-        // Renewals within `min_hold` do not show in the store, and viewers must not miss them.
+        // Renewals within `min_hold` do not change the TTL in the store. Without this mark, a viewer
+        // that watches the TTL would conclude that the holder has stopped renewing, and report it as
+        // dead.
         owner = marked(&owner, Mark::MinHold);
     }
     Lock { key: Arc::clone(key), owner, kind }

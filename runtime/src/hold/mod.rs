@@ -211,7 +211,8 @@ impl Hold {
     /// Releases the lock without waiting for the reply. The driver sends the release shortly,
     /// unless other processes may be waiting or the driver is not connected: then it is sent now.
     pub(crate) fn release_in_background(mut self) {
-        // If neither takes over the lock, the drop of `self` sends the release.
+        // If no local waiter takes the lock and the driver does not take over its release, the drop of
+        // `self` sends the release.
         self.end(PassTo::WaiterOrDriver);
     }
 
@@ -324,7 +325,8 @@ impl Drop for Hold {
 /// The release of a hold that was valid until now.
 fn release_of(client: &ClientState, lease: &Lease, granted: Granted) -> Release {
     let release = Release::of_grant(lease.lock().clone(), granted, client.now());
-    // Renewals may have moved the end, also those that got no answer.
+    // Retry the release for as long as the store may keep the lock. That can be longer than the grant
+    // says, because of a renewal or an `extend`, even one that got no reply.
     let until = release.until.max(lease.deadline()).max(lease.asked_until());
     let stays_until = lease.stays_until();
     Release { until, stays_until, logs: Logs::FailureOrLoss(lease.deadline()), ..release }

@@ -98,7 +98,8 @@ impl Refusal {
         if let Some(cause) = self.outage(client, key, report) {
             return Verdict::Outage(cause);
         }
-        // A connection that broke while another answers is no error of the store.
+        // There is no outage, so if the last request lost its connection, another connection still
+        // answers. Ignore that error: the call would otherwise report a working store as unavailable.
         let failure =
             report.last_error.as_ref().filter(|it| it.cause != Cause::Connection || it.is_unsent);
         let hot_key = call.hot_key.as_ref().filter(|_| call.queued > call.wait / 2);

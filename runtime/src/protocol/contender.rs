@@ -5,12 +5,12 @@
 //! lock goes to the local waiters as an [`Offer`](super::offer::Offer).
 //!
 //! Invariant: no wake-up is needed for progress. Messages only make it faster. A queued contender
-//! always has a time at which it asks the store again: when the holder's TTL ends, at the latest
-//! after [`Pace::VERIFY_AT_MOST`], which also keeps its place alive, and early enough for the
-//! `wait` of every local waiter ([`ask_before`](Contender::ask_before)). A contender that asks and
-//! finds the lock free gets it. So with any one message, queue key, process or connection lost, a
-//! waiter gets the lock if its `wait` lasts at least one claim and two answers of the store longer
-//! than the moment at which the lock became free.
+//! always has a time at which it asks the store again: when the holder's TTL ends, at the latest after
+//! [`Pace::VERIFY_AT_MOST`], which also keeps its place alive, and early enough for the `wait` of every
+//! local waiter ([`ask_before`](Contender::ask_before)). A contender that asks and finds the lock free
+//! gets it. So a waiter survives the loss of any one message, queue key, process or connection. It gets
+//! the lock if, when the lock becomes free, its `wait` still has time for one claim and two round trips
+//! to the store.
 //!
 //! The owner string stays the same across retries, until a hold takes it over or the contender
 //! gives up. An owner that was given up is never used again.
@@ -33,8 +33,9 @@ pub(crate) struct Contender {
     cleanup: Cleanup,
     /// The longest lease that any request asked for.
     lease: Duration,
-    /// The longest lease that the store may have granted already. No request can shorten it, so none
-    /// asks for less: the grant then says for how long the store has the lock.
+    /// The longest lease that the store may already have granted to this owner. No request can shorten
+    /// that TTL, so later requests ask for at least as much. Otherwise the resulting grant would name a
+    /// shorter lease than the store really keeps.
     granted_lease: Duration,
     failures: u32,
     /// When the last `contend` was sent, and how long its answer took.
@@ -108,7 +109,7 @@ pub(crate) struct Pace {
     pub(crate) announced: bool,
     /// The longest pause between the requests of a contender that waits for an announcement.
     pub(crate) poll: Duration,
-    /// The most further places that the confirmation of one place asks for.
+    /// The most permits that one confirmation asks for on behalf of other waiters, its companions.
     pub(crate) companions: usize,
 }
 
@@ -168,7 +169,7 @@ impl Contender {
         Self { last_error: Some(last_error), ..contender }
     }
 
-    /// A contender for a place that the store has given already. It only has to confirm it.
+    /// A contender for a permit that the store has granted already. It only has to confirm the permit.
     pub(crate) fn claimed(Renewal { lock, lease, .. }: Renewal, pace: Pace) -> Self {
         let (state, cleanup) = (State::Claimed, Cleanup::Certain);
         Self {
@@ -212,7 +213,8 @@ impl Contender {
                 self.granted_lease = granted.lease();
                 self.state = State::Claimed;
             }
-            // The lock was granted after the store had written this answer.
+            // A message about a grant has overtaken this reply: a release granted the lock after the
+            // store had written the reply. Confirm the grant instead of waiting for another message.
             Ok(Contended::Held { .. } | Contended::Queued { .. }) if announced => {
                 self.state = State::Claimed;
             }
@@ -317,7 +319,8 @@ impl Contender {
         if let State::Queued { verify_at: at } | State::Asking { retry_at: at, .. } =
             &mut self.state
         {
-            // A lock that is free now has no TTL to outwait, and others may race for it.
+            // After a claim, ask a little late, because the claim's TTL may end late in the store. A
+            // lock that is free already has no TTL, and any delay would let others take it first.
             let settle = if claim.is_zero() { Duration::ZERO } else { TTL_MARGIN };
             *at = (*at).min(now + claim + settle);
         }
@@ -442,8 +445,9 @@ impl Contender {
     }
 }
 
-/// The longest pause between retries for a lock with several holders. A contender may be admitted
-/// as soon as those ahead of it give up, which clients of format 1 do not announce.
+/// The longest pause between retries for a read lock or semaphore. A contender may be admitted as soon
+/// as those ahead of it give up. Older versions of distlock, which use stored format 1, send no message
+/// when they give up, so the contender has to poll.
 const GROUP_POLL: Duration = Duration::from_secs(1);
 
 /// A TTL in a store ends up to a millisecond late.

@@ -4,8 +4,9 @@
 //! store confirmed a renewal, to a point counted from when that renewal was sent. So the TTL in the
 //! store ends after the local deadline, whatever is late, lost or doubled on the way.
 //!
-//! For that, no request shortens the TTL of an owner that holds a lock or may yet hold it. However
-//! carefully it were timed, it could arrive after a later promise.
+//! To keep this invariant, no request shortens the TTL of an owner that holds a lock or may yet hold
+//! it. Such a request could be delayed, and arrive after a later renewal that the store has confirmed.
+//! The lock would then expire in the store before the holder's local deadline.
 
 use std::time::Duration;
 
@@ -82,7 +83,8 @@ pub(crate) struct HoldState {
     max_hold_end: Timestamp,
     /// When `min_hold` ends. Every renewal lasts at least until then.
     min_hold_end: Timestamp,
-    /// Whether no renewal has asked for a `min_hold` that was added to the hold.
+    /// Whether `min_hold` was extended beyond the current grant, and no renewal has asked for the
+    /// longer TTL yet. While this is set, the next renewal is due immediately.
     owes_min_hold: bool,
     /// When the body is stopped for `max_hold`: `max_hold_end` less the clocks' drift, so that the
     /// TTL in the store ends later.
@@ -198,7 +200,8 @@ impl HoldState {
         self.renewing = false;
         self.failures = 0;
         let renewed = self.granted.renewed(sent_at, lease);
-        // A renewal never shortens a TTL, so an earlier one that reaches further stays true.
+        // A renewal never shortens a TTL. So if an earlier grant ends later than this renewal, the
+        // store still keeps the lock until then, and that grant's deadline stays.
         if renewed.deadline() >= self.granted.deadline() {
             self.granted = renewed;
         }
@@ -269,8 +272,9 @@ impl HoldState {
         Some(lease.max(self.min_hold_end.since(now)))
     }
 
-    /// What to ask for at `now` in order to renew to `lease`: at least the rest of the current
-    /// grant, which the holder believes in though a failover may have lost it.
+    /// The lease to ask for at `now` in order to renew to `lease`. It covers the rest of the current
+    /// grant too, up to the end of `max_hold`. The holder relies on that grant until its deadline, but
+    /// after a failover the new server may have only an older, shorter TTL.
     pub(crate) fn covering(&self, lease: Duration, now: Timestamp) -> Duration {
         let believed = (self.granted.sent_at + self.granted.lease()).since(now);
         lease.max(believed).min(self.max_hold_end.since(now))

@@ -1,10 +1,10 @@
 //! A lock that this process has and that none of its waiters has taken yet.
 //!
-//! It comes from the store, or from a hold of this process that ended while others waited. The
-//! next waiter must take it by a poll while the offer stands, since a future that is no longer
-//! polled must not own the lock. A lock that goes from one waiter to the next costs no command, but
-//! other processes wait meanwhile, so a [`ProcessTurn`] is bounded in number and in time. Each
-//! place of a shared or limited lock has a turn of its own.
+//! It comes from the store, or from a hold of this process that ended while others waited. The next
+//! waiter must take it by a poll while the offer stands, since a future that is no longer polled must
+//! not own the lock. A lock that goes from one waiter to the next costs no command, but other processes
+//! wait meanwhile, so a [`ProcessTurn`] is bounded in number and in time. Each permit of a read lock or
+//! semaphore has a turn of its own.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Bodies that run under locks: each is polled only while its locks are valid.
+//! Polls locked functions, each only while its locks are valid.
 
 use std::future::Future;
 use std::mem;
@@ -18,14 +18,15 @@ use crate::observe::telemetry;
 use crate::scope;
 use crate::util::polling::polled_after_end;
 
-/// The locks of a body that does not release them.
+/// The locks under which a future runs, when other code is responsible for releasing them.
 #[derive(Debug)]
 pub(crate) enum Locks {
     /// Those of a call, on top of the scope that polls the body.
     Own(Option<Frames>),
     /// The scope that a helper task has captured. Any loss stops it.
     Lent(Scope),
-    /// The scope in which work began that has moved to a task. It stops when it would have there.
+    /// The scope of work that began in a locked function and has moved to a task. As before the move,
+    /// only the loss of a lock that cancels its function stops that work.
     Moved(Scope),
 }
 
@@ -107,8 +108,8 @@ impl Drop for BodyScope {
     }
 }
 
-/// The check before a body begins, by any entrance and whatever its `on_lost`: fails if the lock of
-/// one of `frames` has ended. The process may have been frozen since the grant.
+/// Fails if the lock of one of `frames` has ended. Every way to start a locked function makes this
+/// check, whatever its `on_lost`, because the process may have been frozen since the grant.
 #[inline]
 pub(crate) fn begin<'a>(mut frames: impl Iterator<Item = &'a Frame>) -> Result<(), LockError> {
     frames.try_for_each(Frame::check)?;
@@ -116,8 +117,8 @@ pub(crate) fn begin<'a>(mut frames: impl Iterator<Item = &'a Frame>) -> Result<(
     Ok(())
 }
 
-/// Warns if an async body that begins under `frames` is meant to outlast a loss, but a lock around it
-/// would drop it.
+/// Warns if an async function that begins under `frames` is meant to keep running after a loss, but an
+/// enclosing lock would cancel it.
 #[inline]
 pub(crate) fn check_on_lost(frames: Option<&Frames>) {
     if let Some(frame) = frames.and_then(|frames| frames.first()).filter(|frame| !frame.cancels())

@@ -1,4 +1,4 @@
-//! One lock of a call, as its body and the calls nested in it see it.
+//! One lock of a call, as the locked function and the calls nested in it see it.
 
 use std::cmp;
 use std::mem;
@@ -29,14 +29,14 @@ pub(crate) struct Frame {
     entered: EnteredHold,
     /// When the `max_hold` of a nested call ends. The lease has the limit of the outermost call.
     limit: Timestamp,
-    /// Lets in one nested call at a time. A shared lock lets in all of them.
+    /// Lets in one nested call at a time. A read lock lets in all of them.
     permits: Semaphore,
     on_lost: OnLost,
     is_term: bool,
-    /// Whether a drop of this frame's body is not reported: its work goes on in a task, or a nested
-    /// body has reported it.
+    /// Whether dropping this frame's locked function is not reported: its work goes on in a task, or a
+    /// nested call has reported the drop already.
     ///
-    /// Relaxed, since the code that sets it runs in that body.
+    /// Relaxed, since the code that sets it runs inside that function.
     is_drop_excused: AtomicBool,
 }
 
@@ -61,8 +61,9 @@ struct HoldView {
     hold: Weak<Hold>,
     id: HoldId,
     lease: Arc<Lease>,
-    /// The kind of lock that the call asked for. An overloaded process may have given it a stricter
-    /// one, which must not change what its body can do.
+    /// The kind of lock that the call asked for. A starved process may have given it a stricter one,
+    /// such as an exclusive lock for a reader. That must not change what the locked function can do,
+    /// such as running nested calls concurrently.
     kind: LockKind,
 }
 
@@ -73,7 +74,8 @@ pub(crate) struct NestedPermit(FrameRef);
 impl Frame {
     /// The frame of the call that began `hold`.
     pub(crate) fn first(hold: &Arc<Hold>, settings: &Settings) -> Self {
-        // The settings of `attach` name no kind, so the lock's own may be the laxer one.
+        // Use whichever kind allows more holders. That is usually the kind that the call asked for. But
+        // the settings of `attach` name no kind, so there the granted lock may allow more.
         let (asked, granted) = (settings.capacity.kind(), hold.lease().lock().kind);
         let kind = cmp::max_by_key(asked, granted, |kind| kind.at_most());
         let view = HoldView {
@@ -154,7 +156,8 @@ impl Frame {
     /// Counts and logs that the body in this frame was dropped half-way.
     pub(crate) fn report_drop(&self) {
         if let EnteredHold::Around(outer, _) = &self.entered {
-            // A caller that leaves drops the outer body next.
+            // When a call is cancelled, the outer locked function is dropped right after this nested
+            // one. Report that cancellation only once.
             outer.excuse_drop();
         }
         if self.is_drop_excused.load(Ordering::Relaxed) {

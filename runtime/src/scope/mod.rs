@@ -1,7 +1,7 @@
 //! Reentrancy: which locks are held around the running code.
 //!
-//! Locks belong to no thread or task. While a body is polled, its [`Frames`] lie on top of those of
-//! the code that polls it. A nested call on the same key enters the nearest frame of that key,
+//! Locks belong to no thread or task. While a locked function is polled, its [`Frames`] lie on top of
+//! those of the code that polls it. A nested call on the same key enters the nearest frame of that key,
 //! without a request to the store. Siblings inside one frame run one at a time; a descendant has its
 //! own frame, so an ancestor never blocks it.
 
@@ -24,7 +24,8 @@ pub(crate) mod spawned;
 
 thread_local! {
     static CURRENT: RefCell<Scope> = const { RefCell::new(Scope(Vec::new())) };
-    /// For each body that is being dropped, the way back from the scope of its last poll.
+    /// A locked function is dropped in the scope of its last poll. For each one that is being dropped,
+    /// this has the guard that restores the previous scope afterwards.
     static DROPPING: RefCell<Vec<Inside>> = const { RefCell::new(Vec::new()) };
 }
 
@@ -44,8 +45,8 @@ pub(crate) enum Inside {
 
 /// The scope of a body's last poll, in which it is dropped.
 ///
-/// Declare this field before the body, and an [`AfterDrop`] behind it: fields drop in order. A
-/// wrapper with a `Drop` would bring nested calls closer to the compiler's recursion limit.
+/// Declare this field before the locked function's future, and an [`AfterDrop`] after it: fields drop
+/// in order. A wrapper with a `Drop` would bring nested calls closer to the compiler's recursion limit.
 #[derive(Debug, Default)]
 pub struct LastPoll(Option<Box<[Frames]>>);
 
@@ -78,7 +79,9 @@ impl Scope {
 pub(crate) fn enter(frames: Option<&Frames>) -> Inside {
     let Some(frames) = frames else { return Inside::Unchanged };
     with_current(|Scope(current)| {
-        // A guard's scope inside itself must not hide the nested calls in between.
+        // A guard's scope may be entered again from a call that is nested in it. Pushing its frames
+        // again would hide that call's frame. The next nested call would then wait for the permit that
+        // its own caller has, and deadlock.
         if current.iter().any(|outer| Arc::ptr_eq(outer, frames)) {
             return Inside::Unchanged;
         }

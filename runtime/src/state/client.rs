@@ -157,7 +157,8 @@ impl ClientState {
         }
         self.process.check().map_err(StoreError::permanent)?;
         if self.renews_on_own_thread() {
-            // Before opening, which goes on if this call is dropped.
+            // Register this runtime, so that a failed renewal can be retried on its channel. Do so
+            // before the await: if this call is dropped there, the channel is still opened.
             self.channels.add_current();
         }
         let opened = self.backend.open().await;
@@ -216,7 +217,8 @@ impl ClientState {
         self.clock.now()
     }
 
-    /// Whether holds need renewals, and these a channel besides those of the callers.
+    /// Whether holds are renewed from the driver's own thread, which needs a channel besides those of
+    /// the callers.
     pub(crate) fn renews_on_own_thread(&self) -> bool {
         self.driver_home == DriverHome::OwnThread && self.capabilities.expiry != Expiry::WithProcess
     }

@@ -4,11 +4,13 @@
 //! or full), or when a connection stays silent for a timeout. The outage lasts until the server
 //! answers again. A server is one [shard](Backend::shard), and a quorum is one shard.
 //!
-//! * Of the requests that have ended, the one that was sent last decides.
-//! * One failed connection does not count while another answers, nor one that ended while idle.
-//! * A timeout is no outage, and closes no connection, while that connection keeps delivering
-//!   replies to earlier requests: the queue is then our own. So the stores count a timeout from the
-//!   last reply, and without the time in which our own side did not run.
+//! * Replies and failures may arrive out of order. Among the requests that have ended, the one that was
+//!   sent last decides whether the server is available.
+//! * A failed connection is no outage while another connection to the server answers. Nor is a
+//!   connection that closed while it had no request in flight.
+//! * A slow request is no outage, and closes no connection, while that connection keeps delivering
+//!   replies to earlier requests: the request only waits for this client's own backlog. So the stores
+//!   count a timeout from the last reply, and leave out the time in which our own side did not run.
 
 use std::collections::BTreeMap;
 use std::future::ready;
@@ -81,7 +83,8 @@ impl Outages {
         self.latest.lock().get(&shard)?.outage.clone()
     }
 
-    /// The outage that has kept the lock of `key` from a call, given its `last_failure`.
+    /// The outage that explains why a call did not get the lock of `key`, if there is one.
+    /// `last_failure` is the error of the last request that failed for that call.
     pub(crate) fn of_failed_call(
         &self,
         key: &str,

@@ -113,7 +113,9 @@ pub(crate) fn request_in_order(
         (channel.release_in_order(lock, claim), channel.wake(&lock.key, claim));
     Box::pin(async move {
         let released = releasing.await?;
-        // An earlier send may have left the key resting, and been dropped before it woke anybody.
+        // `min_hold` is over, but an earlier send of this release may have replaced the owner with a
+        // resting one, which makes the reply `Taken`. If that send was dropped before it woke the
+        // contenders, they still expect the old, longer TTL. So wake them now.
         if released == Released::Taken {
             drop(waking.await);
         }
@@ -197,9 +199,12 @@ fn expire_after(
     })
 }
 
-/// Gives a key that only stays `until` the end of its `min_hold` a marked owner. Viewers then do not
-/// take it for a dead holder, and a renewal that is still under way cannot keep it for another lease.
-/// Fails only if another try may succeed: the key ends by itself in any case.
+/// Marks a key as *resting*: it is released, and stays only `until` the end of its `min_hold`. The key
+/// gets a new owner string with that mark, for two reasons. Viewers do not take the key for a dead
+/// holder. And a renewal that is still in flight on the driver's channel no longer matches the owner,
+/// so it cannot keep the key for another whole lease.
+///
+/// Fails only if a retry may succeed. Other errors are ignored, since the key expires in any case.
 async fn mark_resting(
     channel: Arc<dyn Channel>,
     lock: Lock,
@@ -229,8 +234,10 @@ struct SentRelease {
 impl SentRelease {
     /// Polls `request` inside its waker. It was first polled on `home`, which has its timers.
     ///
-    /// The store's own code may call that waker from anywhere. So the table must not be locked while
-    /// a request is polled, the waking code must not need it, and nothing here may run user code.
+    /// The store's own code may call that waker from anywhere, even while it polls another request.
+    /// This function locks the table. So, to avoid a deadlock, no request may be polled while the table
+    /// is locked, and the code that calls the waker must not need the table. Nothing here may run user
+    /// code either.
     fn take_reply(mut self, mut request: BoxFuture<StoreResult<Released>>, home: &Handle) {
         let at_home = Handle::try_current().is_ok_and(|here| here.id() == home.id());
         match at_home.then(|| (&mut request).now_or_never()).flatten() {
@@ -248,8 +255,9 @@ impl SentRelease {
 
     fn answered(&mut self, reply: &StoreResult<Released>) {
         self.answered = true;
-        // A request that is given up is followed by a release. So this is how calls that cannot wait
-        // for a timeout, or even for an answer, learn of an outage and of its end.
+        // A call with a short `wait` gives up before its acquire is answered or times out, so it never
+        // learns whether the store is available. But it always sends a release afterwards. Recording
+        // that release's outcome lets later calls know that an outage has begun or ended.
         self.client.outages.record(&self.lock.key, self.sent_at, reply.as_ref().err());
         let now = self.client.now();
         let is_first =

@@ -37,7 +37,8 @@ pub(crate) struct LockTable {
     blocked: usize,
     /// Whether the store reports lost holds on the driver's channel.
     watches_holds: bool,
-    /// Whether owners have promised that this client answers roll calls.
+    /// Whether this client answers roll calls. Its owner strings then say so, and a viewer takes
+    /// silence for a dead holder. So the driver must reconnect even if no renewal is due.
     answers_roll_calls: bool,
 }
 
@@ -51,7 +52,7 @@ enum Phase {
     },
 }
 
-/// What a client that drains knows of its jobs and leaders.
+/// The state of a client's jobs and leaders, as far as `drain` and a shutdown need it.
 #[derive(Debug, Default)]
 pub(crate) struct Duties {
     pub(crate) is_draining: bool,

@@ -159,7 +159,8 @@ impl Watchdog {
     /// A renewal got no answer.
     pub(super) fn failed(&mut self, id: HoldId, failure: Option<&RenewalFailure>, now: Timestamp) {
         let Some(watched) = self.holds.get_mut(&id) else { return };
-        // Towards the deadline a try has next to no time, which must not hide the cause.
+        // Close to the deadline, the driver waits only briefly for a reply, so the last renewals tend
+        // to time out. Such a timeout must not replace an earlier error, which names the real cause.
         if let Some(failure) = failure
             && !(failure.is_timeout && watched.lease.renewal_failure().is_some())
         {

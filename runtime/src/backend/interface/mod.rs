@@ -31,7 +31,7 @@
 //!   millisecond shorter than requested, which callers allow for. A store with coarser timing may
 //!   make them longer: it reports its [shortest lease](Capabilities::shortest_lease), and rounds shorter
 //!   requests up to it.
-//! * **Shared and limited locks are served in order too.** An owner joins the holders only if no
+//! * **Read locks and semaphores are served in order too.** An owner joins the holders only if no
 //!   reachable contender is ahead of it; those ahead that fit are admitted first. When holders come or
 //!   go, the first contender that is left is told when its wait ends ([`Events::next_in_line`]).
 //! * **Events are hints.** Any event may be late, duplicated or lost: callers verify each against
@@ -181,9 +181,10 @@ pub(crate) trait Channel: fmt::Debug + Send + Sync {
     /// taken for that lease in the same step.
     fn issue_token(&self, lock: &Lock, take: Option<Duration>) -> BoxFuture<StoreResult<Issued>>;
 
-    /// An [`acquire`](Self::acquire) whose caller waits if it is refused, so that the reply may name
-    /// any other owner that asks for the lock. Override this if it takes longer to tell whether that owner
-    /// really holds it.
+    /// An [`acquire`](Self::acquire) for a caller that will wait if it is refused. That caller asks
+    /// again anyway, so the reply may name an owner that only competes for the lock and does not hold
+    /// it. Override this if finding the real holder takes longer, as in a quorum, which would have to
+    /// wait for its slow nodes.
     fn acquire_before_wait(
         &self,
         lock: &Lock,
@@ -206,12 +207,13 @@ pub(crate) trait Channel: fmt::Debug + Send + Sync {
     /// Fails only if no renewal got a reply.
     fn renew(&self, batch: &[Renewal]) -> BoxFuture<StoreResult<Vec<Renewed>>>;
 
-    /// Renews `holder`, a place in a group. If it is held, admits queued contenders as a renewal
-    /// does, and then gives places to `others` (same key and limit, each for its own lease), in
-    /// order, while there is room, whatever the queue says. All in one step of the store.
+    /// Renews `holder`, which has one permit of a read lock or semaphore. If it still has that permit,
+    /// admits queued contenders as a renewal does. Then gives permits to `others` (same key and limit,
+    /// each for its own lease), in order, while there is room, whatever the queue says. All of this is
+    /// one step of the store.
     ///
-    /// Returns the renewal's reply, and how many of the first `others` have a place, also if they
-    /// had it before. Override this if the store has shared locks.
+    /// Returns the renewal's reply, and how many of the first `others` have a permit, including those
+    /// that had one before. Override this if the store has read locks or semaphores.
     fn bring_along(
         &self,
         holder: &Renewal,
@@ -221,9 +223,10 @@ pub(crate) trait Channel: fmt::Debug + Send + Sync {
         Box::pin(async { Ok((renewing.await?.pop().unwrap_or(Renewed::Unanswered), 0)) })
     }
 
-    /// Ends this owner's hold if there is one, and its place in the queue. The lock goes to the
-    /// next contender, who has it for `claim` unless it renews it in that time, or becomes free.
-    /// The next contender also gets a lock that nobody held.
+    /// Ends this owner's hold if there is one, and removes the owner from the queue. The lock goes to
+    /// the next contender, who has it for `claim` unless it renews it in that time. Without a
+    /// contender, the lock becomes free. If the release finds that nobody holds the lock, it grants the
+    /// lock to the next contender too.
     fn release(&self, lock: &Lock, claim: Duration) -> BoxFuture<StoreResult<Released>>;
 
     /// A [`release`](Self::release) that takes effect before any later request on this channel, and

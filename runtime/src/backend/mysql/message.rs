@@ -18,8 +18,9 @@ pub(super) struct Message {
     /// The steps that have no reply yet. After an error, the first is the one that failed, and the
     /// server has not reached the others.
     pub(super) unanswered: VecDeque<QueuedStep>,
-    /// A step that is sent in place of the first of `unanswered`, which are releases: one for each of
-    /// its keys. `None` once it has its reply.
+    /// One step that releases several keys in one commit. It replaces the releases at the front of
+    /// `unanswered`, and has one key for each of them. `None` if there is no such step, or once it has
+    /// its reply.
     shared_release: Option<Step>,
 }
 

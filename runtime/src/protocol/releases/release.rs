@@ -28,9 +28,11 @@ pub(crate) struct Release<C = Arc<dyn Channel>> {
 pub(crate) enum Logs {
     #[default]
     Nothing,
-    /// That the request has failed. A lock that is gone proves nothing, as after an earlier send.
+    /// Log only a failed request. A reply that the lock is gone is not logged as a loss, because an
+    /// earlier send of this release may have removed the lock.
     Failure,
-    /// That too, or that the lock was gone before this deadline of its hold.
+    /// Log a failed request, and also a lock that is gone before this time, the deadline of its hold.
+    /// Such a lock cannot have expired, so the store has lost it.
     FailureOrLoss(Timestamp),
 }
 
@@ -42,10 +44,13 @@ pub(crate) enum SettledBy<C = Arc<dyn Channel>> {
     /// Any reply on this channel, where the release follows all earlier requests. On another
     /// channel, the rule of `Finding` applies.
     AnswerOn(C),
-    /// Only a reply that the release found the lock: an earlier request may still take effect.
+    /// Only a reply that the release has found the lock. An unanswered acquire may arrive after the
+    /// release, so a reply that the owner has no lock proves nothing. Once a release has found the
+    /// lock, that acquire has taken effect.
     Finding,
-    /// No reply, only the end of the lease: even if the release finds the lock, an earlier request
-    /// may take it again.
+    /// No reply settles it: the release is repeated until the lease ends. The owner may have sent
+    /// several requests. Even if the release finds the lock that one of them took, an unanswered one
+    /// may arrive later and take the lock again.
     Time,
 }
 
@@ -69,7 +74,8 @@ impl<C> Release<C> {
 
     /// The release of a grant. If the grant is uncertain, it is repeated until the lease ends.
     pub(crate) fn of_grant(lock: Lock, granted: Granted, now: Timestamp) -> Self {
-        // Renewals that were never answered may have moved the end.
+        // Count the lease from now, not from the grant: a renewal that got no reply may have restarted
+        // the TTL at any time until now.
         let until = now + granted.lease();
         if granted.is_certain(now) {
             return Self::new(lock, SettledBy::AnyAnswer, until);
@@ -87,7 +93,8 @@ impl<C> Release<C> {
         let (settled_by, until) = match cleanup {
             Cleanup::None => return None,
             Cleanup::Certain | Cleanup::WakeNext => (SettledBy::AnyAnswer, now + lease),
-            // A release may find the lock of an answered request, with the unanswered one to come.
+            // A release may find and remove the lock that an answered request took, while the
+            // unanswered request is still on its way. That request would take the lock again.
             Cleanup::Uncertain { until } => (SettledBy::Time, until),
         };
         Some(Self {

@@ -5,10 +5,12 @@
 //!
 //! Each new contender begins at the end of the store's queue. If first waiters of changing kinds time
 //! out one after another, the process would therefore never reach the front. After a few lost places it
-//! counts as *starved*, and keeps its place for as long as any of its waiters wants that kind. The
-//! grant still goes to the first waiter, even if it is stricter than that waiter asked for. A grant
-//! that is too lax is given back. The next place is then a stricter one, and the strictest, an
-//! exclusive lock, suits every waiter.
+//! counts as *starved*, and keeps its place for as long as any of its waiters wants that kind.
+//!
+//! The grant still goes to the first waiter, even if it is *stricter* than that waiter asked for, which
+//! means that it allows fewer holders. A grant that allows more holders than the waiter accepts is
+//! given back. The next contender then asks for that waiter's stricter kind. This cannot go on for
+//! ever, because the strictest kind, an exclusive lock, suits every waiter.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{Hash, Hasher};
@@ -39,8 +41,8 @@ pub(super) struct Contention {
     pub(super) last_companion: Option<Ticket>,
     /// When the contender's next request is planned, if that was put off.
     plans_at: Timestamp,
-    /// By owner, the holds besides the one in the `KeyState`: the other places of a shared or
-    /// limited lock, and lost holds whose loss is not noticed yet.
+    /// By owner, the holds besides the one in the `KeyState`: the other permits of a read lock or
+    /// semaphore, and lost holds whose loss is not noticed yet.
     pub(super) other_holds: BTreeMap<Arc<str>, LocalHold>,
     /// The owner that was last seen to hold the lock, and when. Errors name it when a caller's time
     /// runs out before the contender has an answer.
@@ -108,7 +110,8 @@ impl Contention {
     pub(super) fn offer(&mut self, offer: Offer, now: Timestamp) -> Result<Option<Waker>, Offer> {
         let (kind, may_be_stricter) = (offer.lock.kind, self.is_starved());
         let suits = |waiter: &Waiter| {
-            // No renewal shortens a TTL, so a longer lease than the waiter's would stay if it died.
+            // The grant's lease must not be longer than the waiter's. No renewal shortens a TTL, so if
+            // the process died, the key would stay locked for longer than the waiter asked for.
             waiter.lease() >= offer.granted.lease()
                 && (waiter.kind == kind
                     || may_be_stricter && kind.at_most() <= waiter.kind.at_most())
@@ -126,7 +129,8 @@ impl Contention {
         }
         let Some(mut waiter) = self.waiters.leave(first.ticket) else { return Err(offer) };
         let waker = waiter.waker.take();
-        // An offer ends before an earlier one only if its lease does.
+        // Keep `offered` sorted by the end of each offer. A new offer usually ends last. It ends sooner
+        // only if its grant's deadline cuts it short.
         match self.offered.iter().rev().take_while(|(_, it)| it.until() > offer.until()).count() {
             0 => self.offered.push_back((waiter, offer)),
             later => self.offered.insert(self.offered.len() - later, (waiter, offer)),
@@ -140,7 +144,8 @@ impl Contention {
         ticket: Ticket,
         matches: impl Fn(&Offer) -> bool,
     ) -> Option<(Waiter, Offer)> {
-        // Waiters are woken, and so mostly come, in this order.
+        // Waiters are woken in the order of `offered`, and are mostly polled in that order. So the
+        // search usually ends at the front.
         match self.offered.iter().position(|(it, offer)| it.ticket == ticket && matches(offer))? {
             0 => self.offered.pop_front(),
             at => self.offered.remove(at),
@@ -177,9 +182,12 @@ impl Contention {
             self.waiters.first_awake().map_or(0, |_| self.lost_places.saturating_add(1));
     }
 
-    /// Has the contender, whose request of `asked_at` was answered, ask again early enough for the
-    /// `wait` of each waiter. A long queue is read only if the lock does not come soon: a limited
-    /// lock may take one request for each holder.
+    /// Plans the contender's next request, early enough for the `wait` of each waiter. Call this when
+    /// the request that was sent at `asked_at` has been answered.
+    ///
+    /// Planning reads the whole queue. A semaphore may need one request for each holder, so reading a
+    /// long queue after every reply would be expensive. For a long queue, planning is therefore put off
+    /// briefly, in case the lock is granted meanwhile.
     pub(super) fn plan_after(&mut self, asked_at: Timestamp) {
         self.plans_at =
             if self.waiters.len() > SHORT_QUEUE { asked_at + BETWEEN_REQUESTS } else { asked_at };

@@ -30,8 +30,8 @@ pub(super) struct QueueContext<E> {
 /// A command of a contender, for the driver to carry out.
 #[derive(Clone, Debug, Hash)]
 pub(crate) enum Command {
-    /// Renew a claim. The same request asks for further places of a shared or limited lock, for the
-    /// waiters that come along.
+    /// Renew a claim. The same request asks for further permits of a read lock or semaphore, for the
+    /// waiters next in line.
     Confirm {
         lock: Lock,
         lease: Duration,

@@ -150,8 +150,8 @@ impl KeyState {
         (limit as usize).saturating_sub(taken)
     }
 
-    /// Whether a caller that does not wait may succeed. A shared or limited lock may have room for
-    /// it as well as for the local waiters, so for those kinds the store decides.
+    /// Whether a try-lock may succeed. A read lock or semaphore may have room for it as well as for the
+    /// local waiters, so for those kinds the store decides.
     pub(super) fn is_worth_a_try_lock(&self, kind: LockKind) -> bool {
         self.room_for(kind) > 0 && (!kind.is_exclusive() || !self.is_awaited())
     }

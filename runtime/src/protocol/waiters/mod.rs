@@ -164,8 +164,9 @@ impl<E: Environment> Waiters<E> {
         adopted.unwrap_or(false)
     }
 
-    /// Whether a caller must be refused after its direct try, since `max_waiters` wait already.
-    /// Only one caller at a time tries for an exclusive lock, and it came before all that wait.
+    /// Whether a caller must be refused after its direct try, because `max_waiters` callers wait
+    /// already. That never applies to an exclusive lock: only one caller at a time tries for it, and
+    /// that caller arrived before all who wait now.
     pub(crate) fn is_full(&self, key: &str, settings: WaitSettings) -> bool {
         !settings.kind.is_exclusive() && self.waiting(key) >= settings.max_waiters
     }
@@ -289,11 +290,13 @@ impl<E: Environment> Waiters<E> {
     pub(crate) fn pass_on(&mut self, lock: &Lock, granted: Granted, now: Timestamp) -> bool {
         let Some(state) = self.keys.get_mut(&lock.key) else { return false };
         let Some(contention) = &state.contention else { return false };
-        // A renewal never shortens a TTL, so a waiter with a shorter lease gets the lock from the
-        // store.
+        // A renewal never shortens a TTL. If a waiter that wants a shorter lease took over this grant
+        // and then died, the key would stay locked for longer than it asked for. So such a waiter gets
+        // a new grant from the store.
         let next = contention.waiters.first_awake();
         let fits = next.is_some_and(|it| it.kind == lock.kind && it.lease() >= granted.lease());
-        // If the store has granted an exclusive lock again, it has lost this one.
+        // If another grant is on offer while this exclusive lock is held, the store has granted the key
+        // twice. It must have lost this hold's lock, which therefore must not be passed on.
         if !fits || lock.kind.is_exclusive() && contention.offers() > 0 {
             return false;
         }

@@ -16,15 +16,16 @@ pub(crate) struct Need {
 }
 
 impl Need {
-    /// That of a plain caller, which can use the lock until the last moment of its `wait`.
+    /// The need of a caller that can use the lock even if it comes at the last moment of its `wait`.
     pub(crate) const NOTHING: Self = Self { answered_by: Timestamp::NEVER };
 
-    /// For a token or further keys, within a `wait` that lasts `until` then.
+    /// The need of a caller that must still get a fencing token or further keys before its `wait` ends
+    /// at `until`.
     pub(crate) const fn of_requests(until: Timestamp) -> Self {
         Self { answered_by: until }
     }
 
-    /// Adds a body that must have ended, and released its lock, by `deadline`.
+    /// Adds the need to run the locked function, and to release its lock, before `deadline`.
     pub(crate) fn and_body(self, deadline: Timestamp, mean_hold: Duration) -> Self {
         Self { answered_by: self.answered_by.min(deadline - mean_hold * HOLDS) }
     }

@@ -1,9 +1,9 @@
 //! The driver's side of `Waiters`: handles replies and messages from the store, and issues
 //! commands.
 //!
-//! A contender gets one place of a shared or limited lock. The request that confirms it also asks
-//! for places for the waiters next in line, its companions, and the store gives as many as it has
-//! room for. So all readers that waited come in with one turn of their process.
+//! A contender gets one permit of a read lock or semaphore. The request that confirms it also asks for
+//! permits for the waiters next in line, its companions, and the store gives as many as it has room
+//! for. So all readers that waited come in with one turn of their process.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -242,8 +242,9 @@ impl<E: Environment> QueueContext<E> {
         self.commands.push(command);
     }
 
-    /// The places to ask for together with the confirmation of `lock`. This process's own holds
-    /// do not lower their number, since their releases may reach the store first.
+    /// The permits to ask for together with the confirmation of `lock`. The permits that this process
+    /// holds now are not subtracted: their releases may reach the store before this request, and make
+    /// room. The store grants only as many as fit.
     fn companions(&mut self, contention: &mut Contention, lock: &Lock) -> Vec<Renewal> {
         let most = self.pace.companions.min(lock.kind.at_most() as usize - 1);
         if most > 0 && contention.last_companion.is_none() {

@@ -384,7 +384,7 @@ fn short_wait_at_the_end_of_a_long_queue_is_heeded() {
     assert!((Timestamp::ZERO + CLAIM / 2..until).contains(&asks_at), "{asks_at:?}");
 }
 
-/// A key that is behind. The waiter with ticket 1 is short of time, and that with ticket 2 is not.
+/// An overloaded key. The waiter with ticket 1 is short of time, and that with ticket 2 is not.
 fn behind([short, later]: [LockKind; 2]) -> Fixture {
     let (mut fixture, now) = (Fixture::of([]), Timestamp::ZERO + CLAIM);
     for (kind, until) in [(short, now), (short, now + CLAIM / 2), (later, now + LEASE)] {

@@ -108,8 +108,9 @@ impl WaiterQueue {
             waiters.reserve_exact((waiters.len() / 2).max(2));
         }
         match waiters.back() {
-            // A caller that asked the store first, or has missed an offer, has an earlier ticket
-            // than those who came meanwhile. It goes before its own gap.
+            // A caller that made a direct try, or has missed an offer, has an earlier ticket than those
+            // who came meanwhile. One that missed an offer may also have left a gap with its ticket. It
+            // is inserted before that gap, so that a search for the ticket finds the waiter.
             Some(last) if last.ticket >= waiter.ticket => {
                 self.waiters.insert(self.position(waiter.ticket), waiter);
             }
@@ -176,7 +177,7 @@ impl WaiterQueue {
         self.waiters.get(self.position(ticket)).filter(|waiter| waiter.is(ticket))
     }
 
-    /// A ticket that no waiter's is above.
+    /// An upper bound for the tickets of all waiters. It may be the ticket of a waiter that has left.
     pub(super) fn last_ticket(&self) -> Option<Ticket> {
         self.waiters.back().map(|waiter| waiter.ticket)
     }

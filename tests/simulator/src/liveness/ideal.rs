@@ -80,7 +80,8 @@ impl Connection {
         sufficient_ms
     }
 
-    /// A stall counts once more: the library takes the stalled reply as its estimate for the next, and
+    /// Adds a margin to the predicted time. The prediction includes a stall of the network already, but
+    /// the margin adds it again: the library takes the stalled reply as its estimate for the next, and
     /// so skips callers that would have been served in time.
     fn with_slack(&self, predicted_ms: u64) -> u64 {
         predicted_ms * 3 / 2 + 2 * self.network.longest_trip_ms() + self.network.stall_ms() + 50

@@ -76,7 +76,7 @@ impl Network {
         let (limit, commit_ms) = match rng.u8(..8) {
             // Like Redis.
             0 => (None, 0),
-            // Concurrent acquires share a commit there, which therefore only adds to the latency.
+            // Like PostgreSQL. Concurrent acquires share a commit, so it only adds to the latency.
             1 => (Some(POSTGRES_SLOTS), 0),
             _ => (Some(MYSQL_SLOTS), pick(rng, &[0, 2, 5, 10])),
         };

@@ -12,9 +12,10 @@
 //!   caller reports a reply, the [`Prober`] sends a read to get one.
 //! * **Callers are served in order, until a `wait` proves too short**: its caller reaches the front
 //!   with too little time left for a reply. Under lasting overload that would be true of every caller,
-//!   and nobody would be served. So until the queue is empty, a caller whose `wait` is no longer than
-//!   that one is skipped, unless it can expect its reply within half of its `wait`. A caller with a
-//!   longer `wait` keeps its place, since nothing shows yet that it will run out of time.
+//!   and nobody would be served. So the queue remembers the longest `wait` that has failed, until it is
+//!   empty again. A caller whose `wait` is at most that long is skipped, unless it can expect its reply
+//!   within the first half of its `wait`. A caller with a longer `wait` keeps its place, since nothing
+//!   shows yet that it will run out of time.
 //! * **Nobody is refused.** Skipped callers get the slots that nobody else wants, newest first.
 //!
 //! The queue in `protocol/waiters/` also skips callers who are short of time. It has the callers of
@@ -87,7 +88,9 @@ struct SlotRequest {
     slot: oneshot::Sender<Slot>,
 }
 
-/// The task that gets a reply if all slots are taken and none is reported.
+/// The task that frees the slots when all are taken and no caller reports a reply, as when those
+/// callers have been dropped. It sends a read, whose reply shows that the store has finished the
+/// earlier requests.
 struct Prober {
     slots: Slots,
     is_done: bool,
