@@ -72,13 +72,13 @@ impl Acquire {
         Self::new(Request::Unlocked)
     }
 
-    /// Returns the cell from which the body reads its lock.
+    /// Returns the cell from which the locked function reads its lock.
     pub fn held_cell(&mut self) -> HeldCell {
         self.cells.held()
     }
 
-    /// Passes a refusal to the body, which must check the returned cell before it does anything
-    /// else.
+    /// Passes a refusal to the locked function, which must check the returned cell before it does
+    /// anything else.
     pub fn refusal(&mut self) -> RefusalCell {
         self.cells.refusal()
     }
@@ -95,8 +95,8 @@ impl Acquire {
         }
     }
 
-    /// Ends a request that may have waited: its body begins only if the locks are still valid. One
-    /// may have been lost during the wait for another, or while the process was frozen.
+    /// Ends a request that may have waited: its locked function begins only if the locks are still
+    /// valid. One may have been lost during the wait for another, or while the process was frozen.
     #[inline]
     fn finish(&self, outcome: Result<Entries, FailedCall>) -> Result<Entries, LockError> {
         let entries = match outcome {
@@ -104,7 +104,7 @@ impl Acquire {
             Err(refused) => return self.refuse(refused),
         };
         if let Err(error) = entries.begin() {
-            // The body never runs.
+            // The locked function never runs.
             entries.give_up_min_hold();
             return self.refuse(error.into());
         }

@@ -1,4 +1,4 @@
-//! The locks that a body runs under, and their release.
+//! The locks that a locked function runs under, and their release.
 
 use std::fmt;
 use std::mem;
@@ -34,8 +34,8 @@ pub struct Entries {
 /// The lock of one key, which a call has acquired or re-entered.
 pub(crate) struct Entered(Entry, Frame);
 
-/// A call's share in a hold, which keeps the lock from being released. The body sees the lock
-/// through a [`Frame`].
+/// A call's share in a hold, which keeps the lock from being released. The locked function sees the
+/// lock through a [`Frame`].
 // Fields drop in order: a sibling gets the permit only when this entry is over.
 struct Entry {
     hold: Arc<Hold>,
@@ -94,12 +94,12 @@ impl Entries {
         Self { entries, frames: Some(frames.into()), release, strict }
     }
 
-    /// Takes the entries out once their body has ended.
+    /// Takes the entries out once their locked function has ended.
     pub(crate) fn take(&mut self) -> Self {
         Self { entries: mem::take(&mut self.entries), frames: self.frames.take(), ..*self }
     }
 
-    /// The body's view of the lock.
+    /// The locked function's view of the lock.
     ///
     /// # Panics
     ///
@@ -116,7 +116,7 @@ impl Entries {
         self.frames.clone().map(HeldLock::new)
     }
 
-    /// Lets a body begin under these locks, see [`body::begin`].
+    /// Lets a locked function begin under these locks, see [`body::begin`].
     #[inline]
     pub(crate) fn begin(&self) -> Result<(), LockError> {
         body::begin(self.frames().iter())
@@ -128,7 +128,7 @@ impl Entries {
         body::check_on_lost(self.frames.as_ref());
     }
 
-    /// Reports that the body under these locks was dropped half-way.
+    /// Reports that the locked function under these locks was dropped half-way.
     pub(crate) fn report_drop(&self) {
         body::report_drop(self.frames());
     }
@@ -148,13 +148,13 @@ impl Entries {
         scope::enter(self.frames.as_ref())
     }
 
-    /// Fails if a lock has ended, and that stops the body: it must then not be polled again.
+    /// Fails if a lock has ended, and that stops the locked function: it must then not be polled again.
     pub(crate) fn may_continue(&self) -> Result<(), LockError> {
         self.stopping().try_for_each(Frame::check)
     }
 
-    /// Registers the task of the pending body to be woken when a lock ends. `watch` must not be
-    /// used for other entries.
+    /// Registers the task of the pending locked function to be woken when a lock ends. `watch` must not
+    /// be used for other entries.
     pub(crate) fn watch(&self, watch: &mut Watch, cx: &mut Context<'_>) {
         watch.poll(self.stopping(), cx);
     }
@@ -164,7 +164,7 @@ impl Entries {
         Checked::new(body, Locks::Own(self.frames.clone()))
     }
 
-    /// The frames whose end stops the body.
+    /// The frames whose end stops the locked function.
     fn stopping(&self) -> impl Iterator<Item = &Frame> {
         self.frames().iter().filter(|frame| frame.cancels())
     }
@@ -244,7 +244,7 @@ impl Leaving {
         if self.holds.is_empty() { Ok(self.outcome) } else { Err(self) }
     }
 
-    /// The client of these holds.
+    /// The `LockClient` of these holds.
     #[cfg(feature = "blocking")]
     pub(crate) fn client(&self) -> Option<&Arc<ClientState>> {
         self.holds.first().map(Hold::client)

@@ -32,9 +32,9 @@ pin_project! {
     #[project = RunningProj]
     #[must_use = "futures do nothing unless polled"]
     pub enum Running<F: Future> {
-        /// The body waits for its locks, or runs.
+        /// The locked function waits for its locks, or runs.
         Live { last_poll: LastPoll, #[pin] body: F, stage: Stage, after: AfterDrop },
-        /// The body is gone. Its output waits for the answer to the release.
+        /// The locked function is gone. Its output waits for the answer to the release.
         Releasing { output: Option<F::Output>, release: ReleaseFuture },
         /// Nothing is left to do.
         Done,
@@ -42,9 +42,9 @@ pin_project! {
 }
 
 pin_project! {
-    /// The future of a locked call whose value is not `Send`: it returns the value as soon as the body is
-    /// done, since a future that keeps it for the time of the release would not be `Send` either. The release
-    /// goes on in the background.
+    /// The future of a locked call whose value is not `Send`: it returns the value as soon as the
+    /// locked function is done, since a future that keeps it for the time of the release would not be
+    /// `Send` either. The release goes on in the background.
     #[derive(Debug)]
     #[must_use = "futures do nothing unless polled"]
     pub struct RunningNotSend<F> {
@@ -57,19 +57,19 @@ pin_project! {
     }
 }
 
-/// Whether a body has its locks yet.
+/// Whether a locked function has its locks yet.
 #[derive(Debug)]
 pub enum Stage {
     /// The call waits for the locks.
     Acquiring(Acquire),
-    /// The body runs under them.
+    /// The locked function runs under them.
     Locked(Locked),
 }
 
 /// The release of a call's locks.
 type ReleaseFuture = BoxFuture<Result<(), LockError>>;
 
-/// The locks of a body that runs.
+/// The locks of a locked function that runs.
 #[derive(Debug)]
 pub struct Locked {
     entries: Entries,
@@ -78,9 +78,9 @@ pub struct Locked {
     watch: Watch,
 }
 
-/// The reason why a call returns no value from its body.
+/// The reason why a call returns no value from its locked function.
 #[derive(Debug)]
-// Exhaustive: the body has begun or it has not.
+// Exhaustive: the locked function has begun or it has not.
 pub enum Failure {
     /// The lock ended after it was acquired.
     Lost(LockError),
@@ -149,8 +149,8 @@ impl Entries {
 impl<F: Future> Future for Running<F> {
     type Output = Result<F::Output, Failure>;
 
-    /// This function is compiled once for each locked function of the user's. Keep all code that
-    /// does not need the body's type out of it.
+    /// This function is compiled once for each locked function of the user's. Keep all code that does
+    /// not need the locked function's type out of it.
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         if let RunningProj::Live { last_poll, body, stage, .. } = self.as_mut().project() {
             let (inside, checked) = ready!(stage.enter(cx));
@@ -163,7 +163,7 @@ impl<F: Future> Future for Running<F> {
                 Err(failure) => Err(failure),
             };
             let locks = stage.end();
-            // Drops the body, and with it what it owns, before anything is released.
+            // Drops the locked function, and with it what it owns, before anything is released.
             self.set(Self::Done);
             drop(inside);
             // After a failure the locks are left to the background.
@@ -212,7 +212,8 @@ impl Stage {
         Self::Locked(Locked { entries, progress, watch: Watch::default() })
     }
 
-    /// Acquires the locks if needed, and enters them. After a failure the body may only be dropped.
+    /// Acquires the locks if needed, and enters them. After a failure the locked function may only be
+    /// dropped.
     fn enter(&mut self, cx: &mut Context<'_>) -> Poll<(Inside, Result<(), Failure>)> {
         if let Self::Acquiring(acquire) = self {
             match ready!(Pin::new(acquire).poll(cx)) {
@@ -228,7 +229,7 @@ impl Stage {
         Poll::Ready((entries.enter(), checked.map_err(Failure::Lost)))
     }
 
-    /// Registers the task of a pending body to be woken when a lock is lost.
+    /// Registers the task of a pending locked function to be woken when a lock is lost.
     fn watch(&mut self, last_poll: &mut LastPoll, cx: &mut Context<'_>) {
         last_poll.record();
         if let Self::Locked(Locked { entries, progress, watch }) = self {
@@ -237,7 +238,7 @@ impl Stage {
         }
     }
 
-    /// Takes the locks out once the body has ended. `None` if they were never acquired.
+    /// Takes the locks out once the locked function has ended. `None` if they were never acquired.
     fn end(&mut self) -> Option<Entries> {
         match self {
             Self::Locked(locked) => Some(locked.entries.take()),
@@ -255,8 +256,8 @@ impl Drop for Locked {
     }
 }
 
-/// Releases the locks after the body was dropped. Returns a future if the store's answer must be
-/// awaited; dropping that future finishes the release in the background.
+/// Releases the locks after the locked function was dropped. Returns a future if the store's answer
+/// must be awaited; dropping that future finishes the release in the background.
 fn release(locks: Option<Entries>) -> Result<Option<ReleaseFuture>, Failure> {
     let Some(locks) = locks else { return Ok(None) };
     match locks.leave().into_outcome() {

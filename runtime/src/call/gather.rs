@@ -240,7 +240,8 @@ impl Gathering {
         here.owner.filter(|_| here.is_held && !is_ours).or_else(|| wanted.holder.clone())
     }
 
-    /// Keeps a key for the body. Its hold counts in the statistics, and against `max_hold`, from now.
+    /// Keeps a key for the locked function. Its hold counts in the statistics, and against `max_hold`,
+    /// from now.
     fn enter(&self, mut wanted: Wanted) -> Entered {
         match wanted.taken.take().expect("the call has all its keys") {
             Taken::Nested(entered) => entered.restarted(&self.settings),

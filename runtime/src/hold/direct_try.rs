@@ -122,11 +122,11 @@ impl<'a> DirectTry<'a> {
         self.history.add_abandoned(&self.lock.owner);
     }
 
-    /// Sends the request, and sends it again if it has overtaken a release of this client.
+    /// Sends the request, and sends it again if it has overtaken a release of this `LockClient`.
     ///
-    /// A release in the background may travel on another channel. Without the retry, a try-lock
-    /// right after a dropped guard could find the lock held by that guard. One retry is enough: if
-    /// it finds another owner of this client, that owner has really held the lock during this call.
+    /// A release in the background may travel on another channel. Without the retry, a try-lock right
+    /// after a dropped guard could find the lock held by that guard. One retry is enough: if it finds
+    /// another owner of this `LockClient`, that owner has really held the lock during this call.
     async fn send_after_own_release(&mut self) -> Result<PendingGrant, Refusal> {
         loop {
             let value = match self.send_on_open_channel().await {
@@ -372,7 +372,7 @@ impl Drop for Unanswered<'_> {
         if let Some(channel) = self.channel {
             let settled_by = SettledBy::AnswerOn(Arc::clone(channel));
             // The request may take effect as late as now, so its lock may last for a whole lease from
-            // now. The release is retried until then.
+            // now. The release is retried until then at most.
             let until = self.client.now() + self.lease;
             release::in_background(self.client, Release::new(self.lock.clone(), settled_by, until));
         }

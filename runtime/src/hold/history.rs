@@ -11,9 +11,9 @@ use crate::util::clock::Timestamp;
 /// What a caller has seen while it tried to get one key.
 #[derive(Debug, Default)]
 pub(crate) struct CallerHistory {
-    /// Owners that this client has abandoned: the store may have them, but nobody works under them.
-    /// The table's list of pending releases is not enough to recognise them, because a frozen server
-    /// may execute their requests long after those releases have left the list.
+    /// Owners that this `LockClient` has abandoned: the store may have them, but nobody works under
+    /// them. The table's list of pending releases is not enough to recognise them, because a frozen
+    /// server may execute their requests long after those releases have left the list.
     abandoned_owners: Vec<Arc<str>>,
     /// Whether a try has found another holder, or other callers of this process were there first.
     pub(super) was_contended: bool,

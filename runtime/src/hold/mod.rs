@@ -172,9 +172,9 @@ impl Hold {
         }
     }
 
-    /// Releases the lock after [`leave`](Self::leave) returned `None`, and waits for the reply.
-    /// Drop the hold afterwards. Fails only if the hold had been lost, so that another body may have
-    /// run beside this one. A release that gets no reply is repeated in the background.
+    /// Releases the lock after [`leave`](Self::leave) returned `None`, and waits for the reply. Drop
+    /// the hold afterwards. Fails only if the hold had been lost, so that another locked function may
+    /// have run beside this one. A release that gets no reply is repeated in the background.
     ///
     /// Awaits: the channel, the answer. If the hold is dropped at either, the release goes on in the
     /// background.

@@ -66,9 +66,9 @@ impl Refusal {
     ///
     /// 1. The key's server is unavailable: not busy. That includes a full queue, because waiters
     ///    pile up during an outage too.
-    /// 2. The queue is full, or another holder is known: busy. An owner that this client has
-    ///    abandoned is not another holder, since nobody works under it. If a waiter has seen only
-    ///    such an owner, that owner is removed from `report`.
+    /// 2. The queue is full, or another holder is known: busy. An owner that this `LockClient` has
+    ///    abandoned is not another holder, since nobody works under it. If a waiter has seen only such
+    ///    an owner, that owner is removed from `report`.
     /// 3. No holder is known, and a request for this key has failed: not busy.
     /// 4. A try-lock was turned away because other callers of this process came first: busy.
     /// 5. `wait` ended before the store answered, but the call had spent more than half of it in
@@ -211,8 +211,8 @@ impl From<WaitError> for Refusal {
     }
 }
 
-/// Fails unless the client is open and has a driver. Call this in the update that adds a waiter or a
-/// hold, which keeps the driver running.
+/// Fails unless the `LockClient` is open and has a driver. Call this in the update that adds a waiter
+/// or a hold, which keeps the driver running.
 pub(crate) fn check_running(client: &ClientState, table: &mut LockTable) -> Result<(), Refusal> {
     if table.is_shut_down() {
         return Err(Refusal::ShutDown);
@@ -268,8 +268,8 @@ fn live_holder(client: &ClientState, report: &ContentionReport) -> Option<Arc<st
     })
 }
 
-/// Whether `owner` is one of this client's, and gives the key up when its hold ends. If no call of
-/// this process holds the lock, such an owner is only waiting to be released.
+/// Whether `owner` is one of this `LockClient`'s, and gives the key up when its hold ends. If no call
+/// of this process holds the lock, such an owner is only waiting to be released.
 fn ends_with_own_hold(client: &ClientState, owner: &str) -> bool {
     OwnerId::of(owner).map(OwnerId::client) == Some(client.instance.client())
         && !outlasts_its_hold(owner)

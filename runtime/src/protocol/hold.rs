@@ -64,7 +64,8 @@ impl Granted {
         local_deadline(self.sent_at, self.lease)
     }
 
-    /// Whether a body may start under this grant: it is for `lease`, and at least half is left.
+    /// Whether a locked function may start under this grant: it is for `lease`, and at least half is
+    /// left.
     pub(crate) fn is_fresh(&self, lease: Duration, now: Timestamp) -> bool {
         let lease = nanos(lease);
         let last_start = now.as_nanos().saturating_add(lease / 2);
@@ -86,8 +87,8 @@ pub(crate) struct HoldState {
     /// Whether `min_hold` was extended beyond the current grant, and no renewal has asked for the
     /// longer TTL yet. While this is set, the next renewal is due immediately.
     owes_min_hold: bool,
-    /// When the body is stopped for `max_hold`: `max_hold_end` less the clocks' drift, so that the
-    /// TTL in the store ends later.
+    /// When the locked function is stopped for `max_hold`: `max_hold_end` less the clocks' drift, so
+    /// that the TTL in the store ends later.
     limit: Timestamp,
     renew_at: Timestamp,
     failures: u8,
@@ -104,7 +105,7 @@ pub(crate) enum Loss {
     Expired,
     /// `max_hold` ran out.
     Limit,
-    /// The client was shut down.
+    /// The `LockClient` was shut down.
     ShutDown,
     /// The store says that we are not the owner.
     Taken,
@@ -139,7 +140,7 @@ impl HoldState {
         };
         hold.plan_renewal(granted);
         // Renew a grant soon if it is old or another hold has used it, in case the key was deleted
-        // meanwhile. Most bodies finish earlier, and so cost no extra command.
+        // meanwhile. Most locked functions finish earlier, and so cost no extra command.
         let soon = Duration::from_nanos(granted.lease / 100);
         if granted.is_passed_on || now.since(granted.sent_at) > soon {
             hold.renew_at = hold.renew_at.min(now + soon);

@@ -21,7 +21,7 @@ use crate::util::polling::polled_after_end;
 /// The locks under which a future runs, when other code is responsible for releasing them.
 #[derive(Debug)]
 pub(crate) enum Locks {
-    /// Those of a call, on top of the scope that polls the body.
+    /// Those of a call, on top of the scope that polls the locked function.
     Own(Option<Frames>),
     /// The scope that a helper task has captured. Any loss stops it.
     Lent(Scope),
@@ -37,7 +37,7 @@ struct BodyScope {
     watch: Watch,
 }
 
-/// How far a body has come.
+/// How far a locked function has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum BodyProgress {
     NotBegun,
@@ -56,13 +56,13 @@ impl Locks {
         calls.iter().rev().flat_map(|frames| frames.iter())
     }
 
-    /// The frames whose end stops the body.
+    /// The frames whose end stops the locked function.
     pub(crate) fn stopping(&self) -> impl Iterator<Item = &Frame> {
         self.frames().filter(move |frame| matches!(self, Self::Lent(_)) || frame.cancels())
     }
 
     fn begin(&self) -> Result<(), LockError> {
-        // The lock may have been acquired outside of the future that polls this body.
+        // The lock may have been acquired outside of the future that polls this locked function.
         if let Some(client) = self.frames().next().and_then(Frame::client) {
             accepted::note(&client);
         }
@@ -83,7 +83,7 @@ impl Locks {
 }
 
 impl BodyScope {
-    /// Fails if the body must not be polled.
+    /// Fails if the locked function must not be polled.
     fn check(&mut self) -> Result<(), LockError> {
         let is_first =
             mem::replace(&mut self.progress, BodyProgress::Polled) == BodyProgress::NotBegun;
@@ -93,7 +93,7 @@ impl BodyScope {
         self.locks.stopping().try_for_each(Frame::check)
     }
 
-    /// Registers the task of a pending body to be woken when a lock ends.
+    /// Registers the task of a pending locked function to be woken when a lock ends.
     fn watch(&mut self, cx: &mut Context<'_>) {
         self.progress = BodyProgress::Pending;
         self.watch.poll(self.locks.stopping(), cx);
@@ -128,10 +128,10 @@ pub(crate) fn check_on_lost(frames: Option<&Frames>) {
     }
 }
 
-/// Reports that the body of `frames` was dropped half-way. Call it in the scope of that body.
+/// Reports that the locked function of `frames` was dropped half-way. Call this in its scope.
 #[cold]
 pub(crate) fn report_drop(frames: &[Frame]) {
-    // If a lost lock around this body has caused the drop, that loss is reported instead.
+    // If a lost lock around this locked function has caused the drop, that loss is reported instead.
     let stops = |frame: &Frame| frame.cancels() && matches!(frame.over(), Some(HoldEnd::Lost(_)));
     if !Scope::current().frames().any(stops) {
         frames.iter().for_each(Frame::report_drop);
@@ -139,7 +139,8 @@ pub(crate) fn report_drop(frames: &[Frame]) {
 }
 
 pin_project! {
-    /// Polls a body under its locks. If a lock ends, drops the body and then returns the error.
+    /// Polls a locked function under its locks. If a lock ends, drops the locked function and then
+    /// returns the error.
     #[derive(Debug)]
     pub(crate) struct Checked<F> {
         last_poll: LastPoll,
@@ -168,7 +169,7 @@ impl<F> Checked<F> {
         &self.scope.locks
     }
 
-    /// Drops the body.
+    /// Drops the locked function.
     pub(crate) fn clear(self: Pin<&mut Self>) {
         self.project().body.set(None);
     }
@@ -190,14 +191,14 @@ impl<F: Future> Future for Checked<F> {
             Ok(Poll::Ready(output)) => Ok(output),
             Err(error) => Err(error),
         };
-        // Drop the body's captures before the caller releases the locks.
+        // Drop the locked function's captures before the caller releases the locks.
         this.body.set(None);
         Poll::Ready(outcome)
     }
 }
 
-/// Wakes a task when one of some locks ends. Costs nothing before it is polled: a body that is ready at its
-/// first poll needs no waking.
+/// Wakes a task when one of some locks ends. Costs nothing before it is polled: a locked function that
+/// is ready at its first poll needs no waking.
 #[derive(Default)]
 pub(crate) struct Watch {
     ends: SmallVec<[LockEnd; 1]>,
@@ -223,7 +224,7 @@ impl Watch {
         }
     }
 
-    /// Not inlined: this runs once, and `poll` each time that the body is pending.
+    /// Not inlined: this runs once, and `poll` each time that the locked function is pending.
     #[inline(never)]
     fn register<'a>(&mut self, frames: impl Iterator<Item = &'a Frame>, cx: &Context<'_>) {
         for frame in frames {

@@ -56,7 +56,8 @@ enum EnteredHold {
 /// A hold, as its frames see it.
 #[derive(Debug)]
 struct HoldView {
-    // Weak: a frame kept by a `HeldLock` or `LockScope` must not keep the hold or the client alive.
+    // Weak: a frame kept by a `HeldLock` or `LockScope` must not keep the hold or the `LockClient`
+    // alive.
     client: Weak<ClientState>,
     hold: Weak<Hold>,
     id: HoldId,
@@ -138,7 +139,7 @@ impl Frame {
         (self.limit != Timestamp::NEVER).then(|| self.limit.since(self.lease().now()))
     }
 
-    /// Whether a loss of the lock stops the body in this frame.
+    /// Whether a loss of the lock stops the locked function in this frame.
     pub(crate) fn cancels(&self) -> bool {
         self.on_lost == OnLost::Cancel
     }
@@ -153,7 +154,7 @@ impl Frame {
         self.is_drop_excused.store(true, Ordering::Relaxed);
     }
 
-    /// Counts and logs that the body in this frame was dropped half-way.
+    /// Counts and logs that the locked function in this frame was dropped half-way.
     pub(crate) fn report_drop(&self) {
         if let EnteredHold::Around(outer, _) = &self.entered {
             // When a call is cancelled, the outer locked function is dropped right after this nested

@@ -43,7 +43,7 @@ pub(crate) enum Inside {
     InPlaceOf(Scope),
 }
 
-/// The scope of a body's last poll, in which it is dropped.
+/// The scope of a locked function's last poll, in which it is dropped.
 ///
 /// Declare this field before the locked function's future, and an [`AfterDrop`] after it: fields drop
 /// in order. A wrapper with a `Drop` would bring nested calls closer to the compiler's recursion limit.

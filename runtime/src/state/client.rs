@@ -1,4 +1,4 @@
-//! What all parts of one client share.
+//! What all parts of one `LockClient` share.
 
 use std::sync::{Arc, MutexGuard, Weak};
 use std::time::Duration;
@@ -30,14 +30,14 @@ use crate::util::clock::{Clock, Timestamp};
 use crate::util::instance::Instance;
 use crate::util::mutex::Mutex;
 
-/// The shared state of a client.
+/// The shared state of a `LockClient`.
 pub(crate) struct ClientState {
     pub(crate) backend: Arc<dyn Backend>,
     pub(crate) clock: Clock,
     pub(crate) driver_home: DriverHome,
     pub(crate) capabilities: Capabilities,
     pub(crate) instance: Instance,
-    /// What the client puts before every key.
+    /// What the `LockClient` puts before every key.
     pub(crate) namespace: Option<Arc<str>>,
     pub(crate) tuning: Tuning,
     table: Mutex<LockTable>,
@@ -49,12 +49,12 @@ pub(crate) struct ClientState {
     pub(crate) wake_driver: Notify,
     /// Notified when the driver has opened its channel, or has failed to.
     pub(crate) connection_tried: Notify,
-    /// Notified at each update of a client that is closing, the first one included, and at each
+    /// Notified at each update of a `LockClient` that is closing, the first one included, and at each
     /// change of the duties of one that drains. Also when the work under a lock is told to stop.
     pub(crate) closing: Notify,
     /// Notified when a background release is answered.
     pub(crate) release_answered: Notify,
-    /// Has a receiver for each future of `finish` or `instrument` that uses this client.
+    /// Has a receiver for each future of `finish` or `instrument` that uses this `LockClient`.
     pub(crate) tasks: watch::Sender<()>,
     start_driver: StartDriver,
     this: Weak<Self>,
@@ -63,7 +63,7 @@ pub(crate) struct ClientState {
 /// Starts a driver, and returns its runtime.
 type StartDriver = fn(Arc<ClientState>, DriverLocation) -> io::Result<Handle>;
 
-/// Settings that apply to all locks of a client.
+/// Settings that apply to all locks of a `LockClient`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Tuning {
     /// The time allowed to confirm a grant, or to take an offer.
@@ -74,7 +74,7 @@ pub(crate) struct Tuning {
     pub(crate) response_timeout: Duration,
     /// How long a contender leaves a lock to other programs after hearing that it is free.
     pub(crate) leave_free: Duration,
-    /// Whether the client only looks at locks.
+    /// Whether the `LockClient` only looks at locks.
     pub(crate) is_read_only: bool,
 }
 
@@ -177,7 +177,8 @@ impl ClientState {
         })
     }
 
-    /// Renews this client's holds of `key` at once, to find out whether another owner has the lock.
+    /// Renews this `LockClient`'s holds of `key` at once, to find out whether another owner has the
+    /// lock.
     pub(crate) fn verify(&self, key: &str) {
         self.update(|table| table.watchdog.verify(key, self.now()));
     }
@@ -223,7 +224,7 @@ impl ClientState {
         self.driver_home == DriverHome::OwnThread && self.capabilities.expiry != Expiry::WithProcess
     }
 
-    /// Fails, with the reason, if this client must not change anything in the store.
+    /// Fails, with the reason, if this `LockClient` must not change anything in the store.
     pub(crate) fn may_write(&self) -> Result<(), &'static str> {
         if self.tuning.is_read_only {
             return Err(
@@ -314,7 +315,7 @@ impl ClientState {
     }
 
     /// Applies an event from the store. Starts no driver, because the event may arrive on another
-    /// client's runtime, which can shut down at any time.
+    /// `LockClient`'s runtime, which can shut down at any time.
     fn on_event(&self, change: impl FnOnce(&mut LockTable)) {
         let mut table = self.table();
         change(&mut table);

@@ -9,8 +9,9 @@
 //! * A failed connection is no outage while another connection to the server answers. Nor is a
 //!   connection that closed while it had no request in flight.
 //! * A slow request is no outage, and closes no connection, while that connection keeps delivering
-//!   replies to earlier requests: the request only waits for this client's own backlog. So the stores
-//!   count a timeout from the last reply, and leave out the time in which our own side did not run.
+//!   replies to earlier requests: the request only waits for this `LockClient`'s own backlog. So the
+//!   stores count a timeout from the last reply, and leave out the time in which our own side did not
+//!   run.
 
 use std::collections::BTreeMap;
 use std::future::ready;
@@ -31,7 +32,7 @@ use crate::util::mutex::Mutex;
 use crate::util::task;
 use crate::util::timeout::within;
 
-/// Which servers of a client's store are unavailable, and what the log has been told of that.
+/// Which servers of a `LockClient`'s store are unavailable, and what the log has been told of that.
 pub(crate) struct Outages {
     backend: Arc<dyn Backend>,
     channels: Arc<Channels>,

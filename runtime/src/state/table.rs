@@ -1,4 +1,4 @@
-//! The part of a client's state that changes.
+//! The part of a `LockClient`'s state that changes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::util::backoff::Chance;
 use crate::util::clock::Timestamp;
 use crate::util::invariant::invariant;
 
-/// A client's waiters, holds and unfinished releases, and how its driver is doing.
+/// A `LockClient`'s waiters, holds and unfinished releases, and how its driver is doing.
 ///
 /// The public parts keep their own invariants. What concerns several of them is a method here, or in
 /// `holds.rs`.
@@ -37,22 +37,23 @@ pub(crate) struct LockTable {
     blocked: usize,
     /// Whether the store reports lost holds on the driver's channel.
     watches_holds: bool,
-    /// Whether this client answers roll calls. Its owner strings then say so, and a viewer takes
+    /// Whether this `LockClient` answers roll calls. Its owner strings then say so, and a viewer takes
     /// silence for a dead holder. So the driver must reconnect even if no renewal is due.
     answers_roll_calls: bool,
 }
 
-/// The lifecycle of a client.
+/// The lifecycle of a `LockClient`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     Open,
-    /// The client was shut down, or its last handle is gone: the driver exits when no work is left.
+    /// The `LockClient` was shut down, or its last handle is gone: the driver exits when no work is
+    /// left.
     Closing {
         shut_down: bool,
     },
 }
 
-/// The state of a client's jobs and leaders, as far as `drain` and a shutdown need it.
+/// The state of a `LockClient`'s jobs and leaders, as far as `drain` and a shutdown need it.
 #[derive(Debug, Default)]
 pub(crate) struct Duties {
     pub(crate) is_draining: bool,
@@ -103,7 +104,7 @@ impl LockTable {
         self.phase != Phase::Open
     }
 
-    /// The client's last handle is gone. Calls that have begun go on.
+    /// The `LockClient`'s last handle is gone. Calls that have begun go on.
     pub(crate) fn close(&mut self) {
         self.phase = Phase::Closing { shut_down: self.is_shut_down() };
     }
@@ -232,7 +233,7 @@ impl LockTable {
     }
 
     /// When to connect again for the sake of roll calls. With a long lease the next renewal may be
-    /// minutes away, and until then viewers would take this client for dead.
+    /// minutes away, and until then viewers would take this `LockClient` for dead.
     fn listen_at(&self) -> Timestamp {
         match self.connection {
             DriverConnection::Unknown { retry_from }

@@ -1,4 +1,4 @@
-//! The renewals of all holds of a client: one schedule of deadlines.
+//! The renewals of all holds of a `LockClient`: one schedule of deadlines.
 //!
 //! The watchdog tracks a hold from its start until its release begins or it is lost. Only tracked
 //! holds are renewed.
@@ -20,7 +20,7 @@ use crate::util::random::{self, Map};
 /// ended, and must not be applied to another hold.
 pub(crate) type HoldId = u64;
 
-/// The holds of a client.
+/// The holds of a `LockClient`.
 #[derive(Debug)]
 pub(crate) struct Watchdog {
     holds: Map<HoldId, Watched>,

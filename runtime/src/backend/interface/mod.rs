@@ -68,7 +68,7 @@ pub(crate) use self::requests::{
     Renewal, Renewed, Replaced,
 };
 
-/// A store as one client sees it: opens the [`Channel`]s on which requests are made.
+/// A store as one `LockClient` sees it: opens the [`Channel`]s on which requests are made.
 pub(crate) trait Backend: fmt::Debug + Send + Sync {
     fn capabilities(&self) -> Capabilities;
 
@@ -77,7 +77,7 @@ pub(crate) trait Backend: fmt::Debug + Send + Sync {
         Clock::Boot
     }
 
-    /// Where the client's driver runs.
+    /// Where the `LockClient`'s driver runs.
     fn driver_home(&self) -> DriverHome {
         DriverHome::OwnThread
     }
@@ -99,7 +99,7 @@ pub(crate) trait Backend: fmt::Debug + Send + Sync {
     /// a round trip takes longer than the store's connect timeout.
     fn open(&self) -> BoxFuture<StoreResult<Arc<dyn Channel>>>;
 
-    /// Opens a channel for the client's driver: it also delivers `events`, and takes
+    /// Opens a channel for the `LockClient`'s driver: it also delivers `events`, and takes
     /// [`contend`](Channel::contend). Called again when that channel has closed.
     fn open_listening(&self, events: Weak<dyn Events>) -> BoxFuture<StoreResult<Arc<dyn Channel>>>;
 
@@ -127,7 +127,7 @@ pub(crate) enum StoreWarning {
     Setting { address: Arc<str>, text: String },
 }
 
-/// Where a client's driver (renewals, contenders, background releases) runs.
+/// Where a `LockClient`'s driver (renewals, contenders, background releases) runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DriverHome {
     /// On the runtime that first needs the driver, using that runtime's clock.
@@ -352,7 +352,7 @@ pub(crate) trait AdminChannel: Channel {
         lease: Duration,
     ) -> BoxFuture<StoreResult<Replaced>>;
 
-    /// Tells all listening clients that `key` has a new owner ([`Events::replaced`]).
+    /// Tells all listening `LockClient`s that `key` has a new owner ([`Events::replaced`]).
     fn announce(&self, key: &Arc<str>) -> BoxFuture<StoreResult<()>>;
 
     /// This channel, if its store has a [roll call](roll_call).
@@ -361,7 +361,7 @@ pub(crate) trait AdminChannel: Channel {
     }
 }
 
-/// Notifications that a store pushes to the driver of a client.
+/// Notifications that a store pushes to the driver of a `LockClient`.
 ///
 /// The store calls these methods from its own code, so they must neither block nor call back into
 /// the store.
@@ -376,7 +376,7 @@ pub(crate) trait Events: Send + Sync {
     /// An owner of `key` was [replaced](AdminChannel::replace): holds on that key must be verified.
     fn replaced(&self, _key: &str) {}
 
-    /// The client, if it takes part in [roll calls](roll_call).
+    /// The `LockClient`, if it takes part in [roll calls](roll_call).
     fn roster(&self) -> Option<&dyn Roster> {
         None
     }

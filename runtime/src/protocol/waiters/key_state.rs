@@ -28,7 +28,7 @@ pub(super) struct KeyState {
 #[derive(Debug, Default)]
 pub(crate) struct ContentionReport {
     pub(crate) owner: Option<Arc<str>>,
-    /// Whether this client is releasing `owner` in the background, so that nobody works under it.
+    /// Whether this `LockClient` is releasing `owner` in the background, so that nobody works under it.
     pub(crate) is_given_up: bool,
     pub(crate) expected_end: Option<Timestamp>,
     /// The error of the contender's last request, if it got no reply.

@@ -332,7 +332,7 @@ impl<E: Environment> Waiters<E> {
         withdrawn.unwrap_or(true)
     }
 
-    /// Refuses all waiters, since the client is shut down.
+    /// Refuses all waiters, since the `LockClient` is shut down.
     pub(crate) fn shut_down(&mut self) {
         for contention in self.keys.values_mut().filter_map(|state| state.contention.as_mut()) {
             self.context.refuse(contention, WaitError::ShutDown);

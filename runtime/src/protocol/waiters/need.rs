@@ -31,7 +31,7 @@ impl Need {
     }
 
     /// Whether enough time is left at `now`. In the first half of its `wait` a waiter always has
-    /// enough, so that one slow reply or a long body cannot rule out all of them.
+    /// enough, so that one slow reply or a long locked function cannot rule out all of them.
     pub(super) fn is_met(
         self,
         wait: Range<Timestamp>,

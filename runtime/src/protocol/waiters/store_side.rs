@@ -67,7 +67,7 @@ impl<E: Environment> Waiters<E> {
         granted: Granted,
     ) {
         self.change(&lock.key, |state, context| {
-            // This grant needs no confirmation. But only a confirmation can ask for the places of
+            // This grant needs no confirmation. But only a confirmation can ask for the permits of
             // companions, so treat it as a claim if there are any.
             if matches!(reply, Ok(Contended::Granted))
                 && state.room_for(lock.kind) > 1
@@ -85,7 +85,7 @@ impl<E: Environment> Waiters<E> {
     }
 
     /// Handles the outcome of a [`Command::Confirm`]: the reply for `lock`, and how many of its
-    /// `companions` have got a place.
+    /// `companions` have got a permit.
     pub(crate) fn confirmed(
         &mut self,
         lock: &Lock,
@@ -194,7 +194,7 @@ impl<E: Environment> QueueContext<E> {
         self.offer(contention, offer, now);
     }
 
-    /// Gives up companions that may have a place, now or later.
+    /// Gives up companions that may have a permit, now or later.
     fn give_up_companions(&mut self, companions: &[Renewal]) {
         for Renewal { lock, lease, .. } in companions {
             let cleanup = Cleanup::Uncertain { until: self.environment.now() + *lease };

@@ -1,4 +1,4 @@
-//! Plays a workload on real clients of one memory store.
+//! Plays a workload on real `LockClient`s of one memory store.
 
 use std::rc::Rc;
 use std::time::Duration;

@@ -13,7 +13,7 @@ use tokio::sync::{Mutex, Semaphore};
 use super::network::{Clock, Network, in_paused_time};
 use super::workload::{CLIENTS, Call, Workload};
 
-/// One client's connection, on which the server commits one write after the other.
+/// One `LockClient`'s connection, on which the server commits one write after the other.
 struct Connection {
     network: Network,
     clock: Clock,
@@ -32,7 +32,7 @@ enum Write {
     Release,
 }
 
-/// For each call, the shortest `wait` with which real clients must serve it, in milliseconds.
+/// For each call, the shortest `wait` with which real `LockClient`s must serve it, in milliseconds.
 pub(super) fn sufficient_waits(workload: &Workload) -> Vec<u64> {
     in_paused_time(async |clock| {
         let connections = [(); CLIENTS].map(|()| Rc::new(Connection::new(workload.network, clock)));

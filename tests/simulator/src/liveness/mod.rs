@@ -1,7 +1,7 @@
-//! Checks liveness: clients serve every call that the store has capacity for.
+//! Checks liveness: `LockClient`s serve every call that the store has capacity for.
 //!
-//! The other rules of the simulator check safety, which a client also keeps by refusing everybody.
-//! Here a seed draws a [`workload`] on uncontended keys, and plays it twice in paused time:
+//! The other rules of the simulator check safety, which a `LockClient` also keeps by refusing
+//! everybody. Here a seed draws a [`workload`] on uncontended keys, and plays it twice in paused time:
 //!
 //! 1. An [`ideal`] first-come-first-served queue predicts how long each call needs to get its lock.
 //! 2. Real [`clients`] make the same calls over a simulated [`network`]. They must serve each call

@@ -1,4 +1,4 @@
-//! The network and the disk between the clients and the store, in paused time.
+//! The network and the disk between the `LockClient`s and the store, in paused time.
 //!
 //! They delay messages and lose none. The rest of the simulator has a network that also fails.
 
@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep_until};
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Network {
-    /// How many acquires a client may have in flight, if the store limits that.
+    /// How many acquires a `LockClient` may have in flight, if the store limits that.
     pub(super) limit: Option<u32>,
     /// How long each write takes. The writes of one connection take turns.
     pub(super) commit_ms: u64,
@@ -44,7 +44,7 @@ enum Event {
 #[derive(Clone, Copy)]
 pub(super) struct Clock(Instant);
 
-/// What the clients see in place of the real world. Their tasks run on tokio's scheduler.
+/// What the `LockClient`s see in place of the real world. Their tasks run on tokio's scheduler.
 pub(super) struct Surroundings {
     network: Network,
     clock: Clock,

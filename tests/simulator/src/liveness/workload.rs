@@ -19,7 +19,7 @@ pub(super) struct Stream {
     start_ms: u64,
     gap_ms: u64,
     count: u64,
-    /// The calls go to this many clients in turn.
+    /// The calls go to this many `LockClient`s in turn.
     clients: usize,
     keys: u64,
     hold_ms: u64,
@@ -135,5 +135,5 @@ impl Stream {
     }
 }
 
-/// The most clients that a workload uses.
+/// The most `LockClient`s that a workload uses.
 pub(super) const CLIENTS: usize = 3;
