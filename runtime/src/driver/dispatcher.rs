@@ -142,7 +142,7 @@ impl Dispatcher {
         }
     }
 
-    /// Confirms a claim by a renewal, and gets permits for as many `companions` as there is room for.
+    /// Confirms a claim by a renewal, and gets permits for as many `companions` as fit.
     async fn confirm(self: Arc<Self>, claim: Renewal, companions: Vec<Renewal>) {
         let channel = self.channel.get(&self.client).await;
         let granted = Granted::new(self.client.now(), claim.lease);
