@@ -96,7 +96,7 @@ impl Workload {
 impl Stream {
     fn draw(rng: &mut Rng, clients: usize) -> Self {
         let gap_ms = pick(rng, &[0, 0, 15, 25, 50]);
-        let count = if gap_ms == 0 { pick(rng, &[10, 80, 150]) } else { 1_500 / gap_ms };
+        let count = STEADY_FOR_MS.checked_div(gap_ms).unwrap_or_else(|| pick(rng, &[10, 80, 150]));
         Self {
             start_ms: if rng.bool() { 0 } else { rng.u64(..700) },
             gap_ms,
@@ -137,3 +137,6 @@ impl Stream {
 
 /// The most `LockClient`s that a workload uses.
 pub(super) const CLIENTS: usize = 3;
+
+/// For how long steady arrivals go on.
+const STEADY_FOR_MS: u64 = 1_500;
