@@ -5,6 +5,8 @@ use std::sync::Arc;
 use redis::{ConnectionAddr, ConnectionInfo};
 
 #[cfg(feature = "rustls")]
+use super::connection::socket::unusable_tls;
+#[cfg(feature = "rustls")]
 use super::connection::tls::Encryption;
 use super::endpoint::Endpoint;
 use super::format::LockFormat;
@@ -13,7 +15,6 @@ use crate::backend::toolkit::authentication::Authenticator;
 use crate::backend::toolkit::settings::ConnectionSettings;
 #[cfg(feature = "rustls")]
 use crate::backend::toolkit::tls::Tls;
-use crate::backend::toolkit::tls_parameters::TLS_FEATURES;
 use crate::backend::toolkit::url::StoreUrl;
 #[cfg(any(feature = "rustls", test))]
 use crate::backend::{StoreError, StoreResult};
@@ -124,17 +125,6 @@ impl RedisConfig {
                     rediss-sentinel:// or rediss-cluster://";
         Err(StoreError::permanent(text))
     }
-}
-
-/// Explains a TLS address for which there is no encryption. Only a `redis::Client` can have one.
-pub(super) fn unusable_tls() -> String {
-    if !cfg!(feature = "rustls") {
-        return format!("a redis::Client with TLS needs {TLS_FEATURES}");
-    }
-    "distlock cannot use the TLS settings of a redis::Client, and always verifies the server's \
-     certificate: pass the rediss:// URL to url(..) instead, with tls_root_cert(..) for a private \
-     CA and tls_client_cert(..) for a client certificate"
-        .to_owned()
 }
 
 fn on_host(reader: &mut Reader<'_>) -> Result<ConnectionInfo, String> {

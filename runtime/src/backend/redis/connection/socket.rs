@@ -19,8 +19,8 @@ use tokio::net::UnixStream;
 
 #[cfg(feature = "rustls")]
 use super::tls::Encryption;
-use crate::backend::redis::config::unusable_tls;
 use crate::backend::toolkit::lookup::lookup;
+use crate::backend::toolkit::tls_parameters::TLS_FEATURES;
 use crate::util::timeout::LastReply;
 
 /// Opens sockets, in clear or encrypted.
@@ -146,4 +146,15 @@ impl AsyncWrite for Watched {
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.0.as_mut().poll_shutdown(cx)
     }
+}
+
+/// Explains a TLS address for which there is no encryption. Only a `redis::Client` can have one.
+pub(crate) fn unusable_tls() -> String {
+    if !cfg!(feature = "rustls") {
+        return format!("a redis::Client with TLS needs {TLS_FEATURES}");
+    }
+    "distlock cannot use the TLS settings of a redis::Client, and always verifies the server's \
+     certificate: pass the rediss:// URL to url(..) instead, with tls_root_cert(..) for a private \
+     CA and tls_client_cert(..) for a client certificate"
+        .to_owned()
 }
