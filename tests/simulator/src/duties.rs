@@ -61,7 +61,8 @@ fn leave_helper_behind(process: usize, term: Term) {
         sim().require(is_told, Rule::NothingLeft, || {
             "a helper is not told that the leader's work has failed".to_owned()
         });
-        use_lock(&term).await;
+        // Briefly, because the end of a run does not wait for this task.
+        sleep(sim().plan.time(&sim().dice, LONGEST_WORK)).await;
     });
     sim().tasks.spawn(Some(Thread::callers(process)), helper.map(|it| expect_no_trouble(&it)));
 }
