@@ -16,7 +16,7 @@ pub(crate) async fn extend(
     wanted: Duration,
 ) -> StoreResult<Renewed> {
     let channel = client.channel().await?;
-    // Only now, since connecting may have been slow.
+    // The clock is read only now, since connecting may have been slow.
     let sent_at = client.now();
     let wanted = match client.capabilities.expiry {
         Expiry::WithSession(lease) => lease,
@@ -24,8 +24,8 @@ pub(crate) async fn extend(
     };
     let asked = client.update(|table| {
         // This is capped at the end of `max_hold` itself. The margin for clock drift is subtracted
-        // once, from the local deadline. A second margin here would let that deadline come before
-        // the hold's limit, and the hold would end as lost.
+        // once, from the local deadline. With a second margin here, that deadline would pass before
+        // the hold is stopped for `max_hold`, and the hold would end with `Lost`, not `HoldLimit`.
         let asked = table.watchdog.covering(id, wanted, sent_at)?;
         // The hold may have ended meanwhile, and passed the lock on under the same owner. Under the
         // table's mutex, either this sees that end, or the end sees this request.

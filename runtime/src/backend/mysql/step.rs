@@ -198,8 +198,9 @@ impl Tables {
     /// order, with the columns of [`release`](Self::release).
     ///
     /// `ROW_COUNT()` cannot tell which rows have changed, so each holder is read just before the
-    /// `UPDATE`. That needs no transaction: the `UPDATE` compares the owners itself, and an owner who
-    /// holds the lock at the read has held it for all of the critical section.
+    /// `UPDATE`. That needs no transaction: the `UPDATE` compares the owners itself. An owner who holds
+    /// the lock at the read has held it for all of its critical section, so its release counts as
+    /// successful even if the lease ends between the read and the `UPDATE`.
     pub(super) fn release_together(&self, batch: &[&Lock]) -> Step {
         let Self { locks, now, .. } = self;
         let (mut reads, mut rows) = (String::new(), Vec::new());

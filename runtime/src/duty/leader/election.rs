@@ -139,7 +139,8 @@ impl Election {
         match perform(guard, async { work(Term { held, token }).await.failure() }).await {
             // Work that notices a loss and returns has not finished.
             Ending::Returned => guard.check().map_or_else(Ending::Stopped, |()| Ending::Returned),
-            // Instrumented tasks of the work keep the lock, so no release would tell them to stop.
+            // Instrumented tasks that the work has spawned keep the lock after the guard is gone. If
+            // they await `stopping()`, they would wait forever for a lock that they keep themselves.
             failed @ Ending::Failed(_) => {
                 guard.tell_to_stop();
                 failed

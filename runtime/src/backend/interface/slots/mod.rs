@@ -274,7 +274,8 @@ impl Drop for Prober {
 #[allow(dead_code, reason = "the store is optional")]
 pub(crate) const MYSQL_SLOTS: u32 = 32;
 
-/// On PostgreSQL concurrent acquires share a commit, and these fill the batches that are in flight.
+/// On PostgreSQL concurrent acquires share a commit. A connection has up to four such batches in
+/// flight, with 64 acquires in each.
 #[allow(dead_code, reason = "the store is optional")]
 pub(crate) const POSTGRES_SLOTS: u32 = 256;
 
