@@ -218,7 +218,8 @@ impl<'a> DirectTry<'a> {
             Some(channel) => channel,
             None => Box::pin(self.connect()).await?,
         };
-        let slot = match channel.slots().map(|slots| slots.try_take().ok_or(slots)) {
+        let slots = channel.slots().filter(|_| channel.needs_slot(&self.lock.key));
+        let slot = match slots.map(|slots| slots.try_take().ok_or(slots)) {
             Some(Ok(slot)) => Some(slot),
             Some(Err(slots)) => Some(Box::pin(self.wait_for_slot(&channel, slots)).await?),
             None => None,

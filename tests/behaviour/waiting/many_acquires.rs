@@ -15,7 +15,7 @@ use crate::common::{LONG, LockText, SOON, ms, poll_once};
 use crate::logged;
 
 on_servers!(callers_who_left_the_queue_cost_no_request: postgres mysql);
-on_servers!(release_waits_only_for_what_is_in_flight: postgres mysql);
+on_servers!(release_waits_only_for_what_is_in_flight: postgres mysql etcd);
 on_servers!(calls_that_are_not_polled_hold_up_no_other: postgres mysql etcd);
 on_servers!(silent_store_ends_all_queued_single_tries: postgres mysql etcd);
 on_servers!(try_locks_of_one_key_hold_up_no_other_key: etcd);

@@ -11,6 +11,7 @@ use tokio::time::timeout;
 
 use super::requests::{MOST_IN_FLIGHT, Requests};
 use super::sequencer::Sequencer;
+use crate::backend::slots::Slots;
 use crate::backend::{
     Acquired, AdminChannel, BoxFuture, Channel, Contended, Holder, Issued, ListPage, Lock,
     Occupancy, Released, Renewal, Renewed, Replaced, StoreError, StoreResult,
@@ -24,6 +25,9 @@ pub(super) struct EtcdChannel {
     /// Bounds the requests in flight. In a burst, they would all be slow together, and the first to
     /// time out would close the connection for all.
     in_flight: Arc<Semaphore>,
+    /// Keeps a burst of acquires from queueing for `in_flight`. That queue skips nobody, so under
+    /// lasting overload it would give every permit to a caller who is about to time out.
+    slots: Slots,
     /// The runtime that runs the requests.
     runtime: Handle,
     /// The listener task, if this channel delivers events. Aborted when the channel is dropped.
@@ -49,6 +53,7 @@ impl EtcdChannel {
             requests,
             sequencer: Arc::default(),
             in_flight,
+            slots: Slots::new(MOST_IN_FLIGHT as u32),
             runtime: Handle::current(),
             listener,
         }
@@ -142,6 +147,16 @@ impl Channel for EtcdChannel {
 
     fn retire(&self, _key: &str) {
         self.requests.session.close();
+    }
+
+    fn slots(&self) -> Option<&Slots> {
+        Some(&self.slots)
+    }
+
+    // The requests for one key run one at a time. If those that wait for their turn had slots, many
+    // try-locks of one key would take all slots, and calls on other keys would time out.
+    fn needs_slot(&self, key: &str) -> bool {
+        !self.sequencer.has_request(key)
     }
 
     fn delivers_events(&self) -> bool {

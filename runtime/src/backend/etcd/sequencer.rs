@@ -37,6 +37,11 @@ impl Sequencer {
         drop(last);
         Reservation { sequencer: Arc::clone(self), keys, before, end }
     }
+
+    /// Whether a request for `key` is in flight, or waits for its turn.
+    pub(super) fn has_request(&self, key: &str) -> bool {
+        self.0.lock().contains_key(key)
+    }
 }
 
 impl Reservation {

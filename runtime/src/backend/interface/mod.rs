@@ -160,6 +160,12 @@ pub(crate) trait Channel: fmt::Debug + Send + Sync {
         None
     }
 
+    /// Whether an acquire of `key` that is sent now takes one of the [`slots`](Self::slots). Override
+    /// this if such an acquire may wait inside the channel without occupying the store.
+    fn needs_slot(&self, _key: &str) -> bool {
+        true
+    }
+
     /// Whether the store can deliver [`Events`] on this channel. If not, contenders poll.
     fn delivers_events(&self) -> bool;
 
