@@ -425,8 +425,8 @@ impl LockClientBuilder {
     }
 
     /// Sets how many replicas of the Redis server (in a cluster, of the key's node) must
-    /// acknowledge each acquire and renewal. To lose no lock in a failover, count every replica,
-    /// even one that cannot be promoted: `WAIT` accepts an acknowledgement from any of them.
+    /// acknowledge each acquire and renewal. So that no failover grants a lock twice, count every
+    /// replica, even one that cannot be promoted: `WAIT` accepts an acknowledgement from any of them.
     /// See [the costs and limits](crate::guide::quorum#waiting-for-replicas).
     ///
     /// Defaults to 0: the client does not wait for replicas.
