@@ -129,7 +129,7 @@ impl Arguments {
             match &*name {
                 "--from" => parsed.from = value.parse().ok()?,
                 "--liveness" => {
-                    (parsed.seeds, parsed.check) = (value.parse().ok()?, Check::Liveness)
+                    (parsed.seeds, parsed.check) = (value.parse().ok()?, Check::Liveness);
                 }
                 "--minutes" => {
                     parsed.time = Duration::from_secs(value.parse::<u64>().ok()?.checked_mul(60)?);
