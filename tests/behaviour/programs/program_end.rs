@@ -1,7 +1,9 @@
-//! Locks that a program drops just before it exits are freed at once, not after a lease.
+//! The release of a dropped lock is sent before the drop returns, since the program may end next.
 //!
-//! A child drops its locks and exits immediately, as if returning from `main`. Any work that it
-//! left to another thread or task never runs.
+//! A child drops its locks and immediately freezes all its threads, so any work that it left to
+//! another thread or task never runs. A real exit would also reset the connection. If Redis is just
+//! about to reply on it, Redis then discards the releases that it has not read yet. No client can
+//! prevent that without waiting for the replies, and the manual says so.
 
 use std::process::exit;
 
@@ -27,7 +29,9 @@ fn child() {
     let client = patient(orders.text("url")).lease(LONG).build().unwrap();
     let keys: Vec<_> =
         (0..LOCKS).map(|number| format!("{}:{number}", orders.text("key"))).collect();
-    let runtime = Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
+    // No worker threads: one of them could send a release that was wrongly left to it. And a drop does
+    // leave its release to a worker that a busy machine has suspended while it was using the connection.
+    let runtime = Builder::new_current_thread().enable_all().build().unwrap();
     match orders.text("way").as_str() {
         "guards are dropped" => runtime.block_on(async {
             drop(acquire(&client, &keys).await);
@@ -44,7 +48,7 @@ fn child() {
         }
         way => panic!("no way to end: {way}"),
     }
-    exit(0);
+    orders.freeze();
 }
 
 async fn acquire(client: &LockClient, keys: &[String]) -> Vec<distlock::LockGuard> {
@@ -123,8 +127,8 @@ async fn all_ways(url: &str, servers: &[&RedisServer]) {
     for way in WAYS {
         let key = unique_key("end");
         let orders = [("url", url.to_owned()), ("key", key.clone()), ("way", (*way).to_owned())];
-        let mut child = Process::start("programs::program_end::child", &orders);
-        assert!(tokio::task::block_in_place(|| child.wait(LONG)), "{way}");
+        let child = Process::start("programs::program_end::child", &orders);
+        tokio::task::block_in_place(|| child.wait_until_frozen());
 
         let what = format!("all locks are free when {way}");
         eventually(&what, SOON, async || servers.iter().all(|server| keys(server, &key) == 0))

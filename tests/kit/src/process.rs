@@ -12,7 +12,7 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, getpid, kill_process, waitid};
 
 /// A running child. It ends when this handle is dropped or the test process exits.
 #[derive(Debug)]
@@ -57,6 +57,11 @@ impl Process {
     /// SIGSTOP.
     pub fn pause(&self) {
         freeze(&self.0);
+    }
+
+    /// Waits until the child has called [`Orders::freeze`].
+    pub fn wait_until_frozen(&self) {
+        wait_until_stopped(Pid::from_child(&self.0));
     }
 
     /// SIGCONT.
@@ -112,6 +117,10 @@ pub fn ran_in_own_process() -> bool {
 pub(crate) fn freeze(child: &Child) {
     let pid = Pid::from_child(child);
     kill_process(pid, Signal::STOP).expect("our own child");
+    wait_until_stopped(pid);
+}
+
+fn wait_until_stopped(pid: Pid) {
     let start = Instant::now();
     let looking = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG;
     while waitid(WaitId::Pid(pid), looking).expect("our own child").is_none() {
@@ -149,6 +158,13 @@ impl Orders {
 
     pub fn number(&self, name: &str) -> u64 {
         self.text(name).parse().unwrap_or_else(|_| panic!("order {name:?} is not a number"))
+    }
+
+    /// Stops all threads of this process, as its exit would, but leaves its connections open.
+    pub fn freeze(&self) {
+        kill_process(getpid(), Signal::STOP).expect("our own process");
+        // Another thread may get the signal, so this one could otherwise run on for a moment.
+        self.next_word();
     }
 
     /// Waits for a word from the test. Blocks.
