@@ -15,7 +15,7 @@ use crate::error::LockError;
 use crate::observe::name::Name;
 use crate::observe::telemetry;
 use crate::options::Settings;
-use crate::scope::{body_start, warn_if_cut_short};
+use crate::scope::{function_start, warn_if_cut_short};
 use crate::state::ClientState;
 use crate::util::polling::polled_after_end;
 
@@ -116,7 +116,7 @@ impl Acquire {
     #[inline]
     fn finish_at_once(&self, entries: Entries) -> Entries {
         if !entries.is_empty() {
-            body_start::note();
+            function_start::note();
         }
         self.cells.tell(&entries);
         entries
@@ -132,7 +132,7 @@ impl Acquire {
         {
             telemetry::runs_unlocked(&error);
             attempt.runs_unlocked();
-            body_start::note();
+            function_start::note();
             return Ok(Entries::none());
         }
         let error = name_held_keys(error).of_lock(attempt.name());

@@ -13,9 +13,9 @@ use crate::error::LockError;
 use crate::hold::Hold;
 use crate::observe::attempt::HoldTimer;
 use crate::options::{Release, Settings};
-use crate::scope::body::{self, Checked, Locks, Watch};
 use crate::scope::frame::{Frame, Frames, NestedPermit};
 use crate::scope::held::HeldLock;
+use crate::scope::locked_function::{self, Checked, Locks, Watch};
 use crate::scope::{self, Inside};
 #[cfg(feature = "blocking")]
 use crate::state::ClientState;
@@ -116,21 +116,21 @@ impl Entries {
         self.frames.clone().map(HeldLock::new)
     }
 
-    /// Lets a locked function begin under these locks, see [`body::begin`].
+    /// Lets a locked function begin under these locks, see [`locked_function::begin`].
     #[inline]
     pub(crate) fn begin(&self) -> Result<(), LockError> {
-        body::begin(self.frames().iter())
+        locked_function::begin(self.frames().iter())
     }
 
-    /// See [`body::check_on_lost`].
+    /// See [`locked_function::check_on_lost`].
     #[inline]
     pub(super) fn check_on_lost(&self) {
-        body::check_on_lost(self.frames.as_ref());
+        locked_function::check_on_lost(self.frames.as_ref());
     }
 
     /// Reports that the locked function under these locks was dropped half-way.
     pub(crate) fn report_drop(&self) {
-        body::report_drop(self.frames());
+        locked_function::report_drop(self.frames());
     }
 
     /// The number of keys.
@@ -159,9 +159,9 @@ impl Entries {
         watch.poll(self.stopping(), cx);
     }
 
-    /// Runs `body` under these locks, without releasing them afterwards.
-    pub(crate) fn check<F>(&self, body: F) -> Checked<F> {
-        Checked::new(body, Locks::Own(self.frames.clone()))
+    /// Runs `function` under these locks, without releasing them afterwards.
+    pub(crate) fn check<F>(&self, function: F) -> Checked<F> {
+        Checked::new(function, Locks::Own(self.frames.clone()))
     }
 
     /// The frames whose end stops the locked function.

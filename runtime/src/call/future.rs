@@ -13,8 +13,8 @@ use super::acquire::Acquire;
 use super::entries::Entries;
 use crate::backend::BoxFuture;
 use crate::error::LockError;
-use crate::scope::body::{BodyProgress, Watch};
 use crate::scope::held::HeldLock;
+use crate::scope::locked_function::{FunctionProgress, Watch};
 use crate::scope::{AfterDrop, Inside, LastPoll};
 use crate::util::polling::polled_after_end;
 
@@ -26,14 +26,14 @@ pin_project! {
     /// limit.
     ///
     /// When it is dropped, the locked function's variables must be dropped before the locks are
-    /// released. Fields drop in order, so `body` is declared before `stage`, which owns the locks.
+    /// released. Fields drop in order, so `function` is declared before `stage`, which owns the locks.
     // Hidden from the docs, because `pin_project!` accepts no doc comments on the fields of a variant.
     #[doc(hidden)]
     #[project = RunningProj]
     #[must_use = "futures do nothing unless polled"]
     pub enum Running<F: Future> {
         /// The locked function waits for its locks, or runs.
-        Live { last_poll: LastPoll, #[pin] body: F, stage: Stage, after: AfterDrop },
+        Live { last_poll: LastPoll, #[pin] function: F, stage: Stage, after: AfterDrop },
         /// The locked function is gone. Its output waits for the answer to the release.
         Releasing { output: Option<F::Output>, release: ReleaseFuture },
         /// Nothing is left to do.
@@ -51,7 +51,7 @@ pin_project! {
         last_poll: LastPoll,
         // `None` once it has ended or was dropped. Dropped before `stage`, which has the locks.
         #[pin]
-        body: Option<F>,
+        function: Option<F>,
         stage: Stage,
         after: AfterDrop,
     }
@@ -74,7 +74,7 @@ type ReleaseFuture = BoxFuture<Result<(), LockError>>;
 pub struct Locked {
     entries: Entries,
     /// `NotBegun` only within the poll in which [`Acquire`] has found the locks to be valid.
-    progress: BodyProgress,
+    progress: FunctionProgress,
     watch: Watch,
 }
 
@@ -108,41 +108,41 @@ impl Failure {
 }
 
 impl Acquire {
-    /// Runs `body` as soon as the lock is there, then releases.
-    pub fn run<F: Future>(self, body: F) -> Running<F> {
-        Running::new(body, Stage::Acquiring(self))
+    /// Runs `function` as soon as the lock is there, then releases.
+    pub fn run<F: Future>(self, function: F) -> Running<F> {
+        Running::new(function, Stage::Acquiring(self))
     }
 }
 
 impl<F: Future> Running<F> {
-    fn new(body: F, stage: Stage) -> Self {
-        Self::Live { last_poll: LastPoll::default(), body, stage, after: AfterDrop }
+    fn new(function: F, stage: Stage) -> Self {
+        Self::Live { last_poll: LastPoll::default(), function, stage, after: AfterDrop }
     }
 }
 
 impl<F> RunningNotSend<F> {
-    /// Runs `body` as soon as the lock is there, then releases in the background.
-    pub(crate) fn new(acquire: Acquire, body: F) -> Self {
+    /// Runs `function` as soon as the lock is there, then releases in the background.
+    pub(crate) fn new(acquire: Acquire, function: F) -> Self {
         let stage = Stage::Acquiring(acquire);
-        Self { last_poll: LastPoll::default(), body: Some(body), stage, after: AfterDrop }
+        Self { last_poll: LastPoll::default(), function: Some(function), stage, after: AfterDrop }
     }
 }
 
 impl Entries {
-    /// Runs `body` under the lock, then releases. Poll the result in the poll that got the lock.
+    /// Runs `function` under the lock, then releases. Poll the result in the poll that got the lock.
     #[cfg(feature = "tower")]
-    pub(crate) fn run<F: Future>(self, body: F) -> Running<F> {
-        Running::new(body, Stage::locked(self, BodyProgress::NotBegun))
+    pub(crate) fn run<F: Future>(self, function: F) -> Running<F> {
+        Running::new(function, Stage::locked(self, FunctionProgress::NotBegun))
     }
 
-    /// Calls `body` under the lock, runs the future that it returns, then releases.
-    pub(crate) fn call<F: Future>(self, body: impl FnOnce(HeldLock) -> F) -> Running<F> {
+    /// Calls `function` under the lock, runs the future that it returns, then releases.
+    pub(crate) fn call<F: Future>(self, function: impl FnOnce(HeldLock) -> F) -> Running<F> {
         let held = self.held();
         let inside = self.enter();
-        let body = body(held);
+        let future = function(held);
         drop(inside);
         // The call may have taken long, so the first poll checks the locks like any other.
-        Running::new(body, Stage::locked(self, BodyProgress::Polled))
+        Running::new(future, Stage::locked(self, FunctionProgress::Polled))
     }
 }
 
@@ -152,9 +152,9 @@ impl<F: Future> Future for Running<F> {
     /// This function is compiled once for each locked function of the user's. Keep all code that does
     /// not need the locked function's type out of it.
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        if let RunningProj::Live { last_poll, body, stage, .. } = self.as_mut().project() {
+        if let RunningProj::Live { last_poll, function, stage, .. } = self.as_mut().project() {
             let (inside, checked) = ready!(stage.enter(cx));
-            let ended = match checked.map(|()| body.poll(cx)) {
+            let ended = match checked.map(|()| function.poll(cx)) {
                 Ok(Poll::Ready(output)) => Ok(output),
                 Ok(Poll::Pending) => {
                     stage.watch(last_poll, cx);
@@ -188,9 +188,9 @@ impl<F: Future> Future for RunningNotSend<F> {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let mut this = self.project();
-        let Some(body) = this.body.as_mut().as_pin_mut() else { polled_after_end() };
+        let Some(function) = this.function.as_mut().as_pin_mut() else { polled_after_end() };
         let (inside, checked) = ready!(this.stage.enter(cx));
-        let ended = match checked.map(|()| body.poll(cx)) {
+        let ended = match checked.map(|()| function.poll(cx)) {
             Ok(Poll::Ready(output)) => Ok(output),
             Ok(Poll::Pending) => {
                 this.stage.watch(this.last_poll, cx);
@@ -198,7 +198,7 @@ impl<F: Future> Future for RunningNotSend<F> {
             }
             Err(failure) => Err(failure),
         };
-        this.body.set(None);
+        this.function.set(None);
         drop(inside);
         let locks = this.stage.end();
         let output = ended?;
@@ -207,7 +207,7 @@ impl<F: Future> Future for RunningNotSend<F> {
 }
 
 impl Stage {
-    fn locked(entries: Entries, progress: BodyProgress) -> Self {
+    fn locked(entries: Entries, progress: FunctionProgress) -> Self {
         entries.check_on_lost();
         Self::Locked(Locked { entries, progress, watch: Watch::default() })
     }
@@ -217,14 +217,15 @@ impl Stage {
     fn enter(&mut self, cx: &mut Context<'_>) -> Poll<(Inside, Result<(), Failure>)> {
         if let Self::Acquiring(acquire) = self {
             match ready!(Pin::new(acquire).poll(cx)) {
-                Ok(entries) => *self = Self::locked(entries, BodyProgress::NotBegun),
+                Ok(entries) => *self = Self::locked(entries, FunctionProgress::NotBegun),
                 Err(error) => {
                     return Poll::Ready((Inside::Unchanged, Err(Failure::Refused(error))));
                 }
             }
         }
         let Self::Locked(Locked { entries, progress, .. }) = self else { polled_after_end() };
-        let is_first = mem::replace(progress, BodyProgress::Polled) == BodyProgress::NotBegun;
+        let is_first =
+            mem::replace(progress, FunctionProgress::Polled) == FunctionProgress::NotBegun;
         let checked = if is_first { Ok(()) } else { entries.may_continue() };
         Poll::Ready((entries.enter(), checked.map_err(Failure::Lost)))
     }
@@ -233,7 +234,7 @@ impl Stage {
     fn watch(&mut self, last_poll: &mut LastPoll, cx: &mut Context<'_>) {
         last_poll.record();
         if let Self::Locked(Locked { entries, progress, watch }) = self {
-            *progress = BodyProgress::Pending;
+            *progress = FunctionProgress::Pending;
             entries.watch(watch, cx);
         }
     }
@@ -250,7 +251,7 @@ impl Stage {
 impl Drop for Locked {
     #[inline]
     fn drop(&mut self) {
-        if self.progress == BodyProgress::Pending {
+        if self.progress == FunctionProgress::Pending {
             self.entries.report_drop();
         }
     }

@@ -208,7 +208,7 @@ impl Gathering {
     ) -> FailedCall {
         let (client, mut settings) = (&self.client, self.settings);
         settings.set_wait(Duration::ZERO);
-        let single = Self { client: Arc::clone(client), settings, ..*self };
+        let try_lock = Self { client: Arc::clone(client), settings, ..*self };
         let down = client.backend.shard(&keys[down].key);
         for chunk in keys.chunks_mut(CONCURRENT_KEYS).filter(|_| self.may_run_unlocked) {
             let others = chunk.iter_mut().filter(|it| {
@@ -217,7 +217,7 @@ impl Gathering {
                 is_up && it.taken.is_none()
             });
             let tries = join_all(others.map(|key| async {
-                let tried = single.wait_for(key, 0, &mut CallHistory::default()).await;
+                let tried = try_lock.wait_for(key, 0, &mut CallHistory::default()).await;
                 let mut miss = tried.map(|_| key.holder = None).err()?;
                 miss.attempt.set_aside();
                 Some(miss.error).filter(|error| !error.is_outage())

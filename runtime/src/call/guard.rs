@@ -10,9 +10,9 @@ use pin_project_lite::pin_project;
 
 use super::entries::Entries;
 use crate::error::LockError;
-use crate::scope::body::Checked;
-use crate::scope::body_start;
+use crate::scope::function_start;
 use crate::scope::held::HeldLock;
+use crate::scope::locked_function::Checked;
 
 /// A held lock; dropping it releases in the background.
 ///
@@ -41,7 +41,7 @@ pub struct LockGuard {
 impl LockGuard {
     pub(crate) fn new(entries: Entries) -> Self {
         // A lock that is attached to has not come through `Acquire`.
-        body_start::note();
+        function_start::note();
         Self { held: entries.held(), entries }
     }
 
@@ -92,7 +92,7 @@ impl LockGuard {
     /// # }
     /// ```
     pub fn scope<F: Future>(&self, future: F) -> GuardScope<'_, F> {
-        GuardScope { body: self.entries.check(future), guard: self }
+        GuardScope { checked: self.entries.check(future), guard: self }
     }
 }
 
@@ -115,7 +115,7 @@ pin_project! {
     #[must_use = "futures do nothing unless polled"]
     pub struct GuardScope<'a, F> {
         #[pin]
-        body: Checked<F>,
+        checked: Checked<F>,
         guard: &'a LockGuard,
     }
 }
@@ -124,7 +124,7 @@ impl<F: Future> Future for GuardScope<'_, F> {
     type Output = Result<F::Output, LockError>;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        self.project().body.poll(cx)
+        self.project().checked.poll(cx)
     }
 }
 

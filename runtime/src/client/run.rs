@@ -20,15 +20,15 @@ pin_project! {
     #[project = RunProj]
     #[must_use = "futures do nothing unless polled"]
     pub(super) enum Run<F, B: Future> {
-        /// Waits for the lock. `body` is `None` after a refusal.
-        Outside { acquire: Acquire, body: Option<F> },
+        /// Waits for the lock. `function` is `None` after a refusal.
+        Outside { acquire: Acquire, function: Option<F> },
         Inside { #[pin] running: Running<B> },
     }
 }
 
 impl<F, B: Future> Run<F, B> {
-    pub(super) fn new(acquire: Acquire, body: F) -> Self {
-        Self::Outside { acquire, body: Some(body) }
+    pub(super) fn new(acquire: Acquire, function: F) -> Self {
+        Self::Outside { acquire, function: Some(function) }
     }
 }
 
@@ -40,10 +40,10 @@ where
     type Output = Result<B::Output, LockError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        if let RunProj::Outside { acquire, body } = self.as_mut().project() {
+        if let RunProj::Outside { acquire, function } = self.as_mut().project() {
             let outcome = ready!(Pin::new(acquire).poll(cx));
-            let Some(body) = body.take() else { polled_after_end() };
-            self.set(Self::Inside { running: outcome?.call(body) });
+            let Some(function) = function.take() else { polled_after_end() };
+            self.set(Self::Inside { running: outcome?.call(function) });
         }
         match self.project() {
             RunProj::Inside { running } => running.poll(cx).map_err(Failure::into_error),

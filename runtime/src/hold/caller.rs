@@ -286,7 +286,8 @@ impl Caller {
         let mut need = until.filter(|_| asks_again).map_or(Need::NOTHING, Need::of_requests);
         if let Some(deadline) = settings.deadline() {
             let name = table.stats.id(&self.name);
-            need = need.and_body(self.begun_at + deadline, table.stats.get_mut(name).mean_hold());
+            need =
+                need.and_function(self.begun_at + deadline, table.stats.get_mut(name).mean_hold());
         }
         WaitSettings { now, kind, lease, until, need, max_waiters: settings.max_waiters }
     }

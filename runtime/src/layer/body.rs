@@ -13,7 +13,7 @@ use super::decision::Responder;
 use crate::backend::BoxFuture;
 use crate::call::entries::Entries;
 use crate::error::LockError;
-use crate::scope::body::Watch;
+use crate::scope::locked_function::Watch;
 use crate::scope::{AfterDrop, LastPoll};
 
 /// The error type of response bodies.

@@ -22,8 +22,8 @@ use crate::call::acquire::Acquire;
 use crate::call::entries::Entries;
 use crate::call::future::Running;
 use crate::error::LockError;
-use crate::scope::body::Checked;
 use crate::scope::held::HeldLock;
+use crate::scope::locked_function::Checked;
 use crate::util::polling::polled_after_end;
 
 pin_project! {

@@ -49,7 +49,7 @@ pub(super) fn lost(name: &Name, cause: &'static str) {
 }
 
 /// Counts a body that its caller dropped half-way.
-pub(super) fn body_dropped(name: &Name) {
+pub(super) fn function_dropped(name: &Name) {
     count(DROPPED_BODIES, &[("lock", name.clone())], 1);
 }
 

@@ -14,6 +14,6 @@ pub(super) fn held(_: &Name, _: Duration) {}
 
 pub(super) fn lost(_: &Name, _: &'static str) {}
 
-pub(super) fn body_dropped(_: &Name) {}
+pub(super) fn function_dropped(_: &Name) {}
 
 pub(super) fn release_failed(_: &'static str) {}

@@ -11,7 +11,7 @@ use tokio::runtime::Handle;
 
 use super::Scope;
 use super::accepted::Accepted;
-use super::body_start::Lookout;
+use super::function_start::Lookout;
 use super::spawned::Instrumented;
 use crate::backend::BoxFuture;
 use crate::observe::caller_span::CallerSpan;

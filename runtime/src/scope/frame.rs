@@ -171,7 +171,7 @@ impl Frame {
             Some((counts.name.clone(), counts.dropped_bodies))
         });
         if let Some((name, count)) = counted {
-            telemetry::body_dropped(&name, self.lease().lock(), count);
+            telemetry::function_dropped(&name, self.lease().lock(), count);
         }
     }
 

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use super::body::Watch;
 use super::frame::{Frame, FrameRef, Frames};
+use super::locked_function::Watch;
 use crate::error::{LockError, LockErrorKind};
 use crate::fencing::FencingToken;
 use crate::hold::{extension, refusal};

@@ -15,11 +15,11 @@ use crate::observe::telemetry;
 use crate::state::ClientState;
 
 pub(crate) mod accepted;
-pub(crate) mod body;
-pub(crate) mod body_start;
 pub(crate) mod finish;
 pub(crate) mod frame;
+pub(crate) mod function_start;
 pub(crate) mod held;
+pub(crate) mod locked_function;
 pub(crate) mod spawned;
 
 thread_local! {

@@ -11,8 +11,8 @@ use pin_project_lite::pin_project;
 
 use super::Scope;
 use super::accepted::Accepted;
-use super::body::{Checked, Locks};
 use super::frame::{Frame, NestedPermit};
+use super::locked_function::{Checked, Locks};
 use crate::error::LockError;
 use crate::hold::Hold;
 use crate::observe::telemetry;
@@ -60,8 +60,8 @@ impl LockScope {
         let holds = holds.inspect_err(telemetry::task_refused);
         let mut accepted = Accepted::default();
         accepted.add_scope(&self.scope);
-        let body = Checked::new(future, Locks::Lent(self.scope));
-        Instrumented { body, holds, permits: Vec::new(), accepted }
+        let checked = Checked::new(future, Locks::Lent(self.scope));
+        Instrumented { checked, holds, permits: Vec::new(), accepted }
     }
 }
 
@@ -71,7 +71,7 @@ pin_project! {
     pub struct Instrumented<F> {
         // Before the holds, so that a drop ends the body first.
         #[pin]
-        body: Checked<F>,
+        checked: Checked<F>,
         // Keeps the holds alive as long as the body. An error if one was released before.
         holds: Result<Vec<Arc<Hold>>, LockError>,
         // Keeps the siblings of nested calls waiting.
@@ -84,14 +84,14 @@ impl<F> Instrumented<F> {
     /// Continues `work` that began in `scope`, in place of the bodies there. Drops it if a lock has
     /// ended.
     pub(super) fn take_over(work: F, scope: Scope, accepted: Accepted) -> Option<Self> {
-        let body = Checked::new(work, Locks::Moved(scope));
-        let locks = body.locks();
+        let checked = Checked::new(work, Locks::Moved(scope));
+        let locks = checked.locks();
         locks.stopping().try_for_each(Frame::check).ok()?;
         // They are taken now: the calls around the work release theirs right after its drop.
         let holds = locks.frames().map(Frame::hold).collect::<Result<_, _>>().ok()?;
         let permits = locks.frames().filter_map(Frame::permit).collect();
         locks.frames().for_each(Frame::excuse_drop);
-        Some(Self { body, holds: Ok(holds), permits, accepted })
+        Some(Self { checked, holds: Ok(holds), permits, accepted })
     }
 }
 
@@ -103,11 +103,11 @@ impl<F: Future> Future for Instrumented<F> {
         if this.holds.is_err()
             && let Err(error) = mem::replace(this.holds, Ok(Vec::new()))
         {
-            this.body.clear();
+            this.checked.clear();
             *this.accepted = Accepted::default();
             return Poll::Ready(Err(error));
         }
-        let outcome = ready!(this.accepted.during(|| this.body.as_mut().poll(cx)));
+        let outcome = ready!(this.accepted.during(|| this.checked.as_mut().poll(cx)));
         *this.holds = Ok(Vec::new());
         *this.accepted = Accepted::default();
         Poll::Ready(outcome)
@@ -116,6 +116,6 @@ impl<F: Future> Future for Instrumented<F> {
 
 impl<F> fmt::Debug for Instrumented<F> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Instrumented").field("scope", self.body.locks()).finish_non_exhaustive()
+        f.debug_struct("Instrumented").field("scope", self.checked.locks()).finish_non_exhaustive()
     }
 }

@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::backend::memory::{MemoryBackend, MemoryStore};
 use crate::client::LockClient;
-use crate::scope::body_start::Lookout;
+use crate::scope::function_start::Lookout;
 
 pub(super) struct Call<'a, T> {
     pub(super) future: MaybeDone<LocalBoxFuture<'a, T>>,

@@ -38,7 +38,7 @@ pub(super) struct Case {
     pub(super) slowest: Duration,
     pub(super) was_blocked: bool,
     /// Whether the first call was paused in a body that had its lock.
-    pub(super) was_in_body: bool,
+    pub(super) was_in_function: bool,
     /// Whether both calls have returned, so that a panic comes from the check.
     have_returned: bool,
 }
@@ -66,7 +66,7 @@ impl Case {
             self.story += &format!("\n- {FIRST} locks {:?}.", first.keys);
             self.stops[0] = self.turn(FIRST, &mut first, n, Duration::MAX).await;
             let holds = !first.store.keys().is_empty();
-            self.was_in_body = first.has_begun && holds;
+            self.was_in_function = first.has_begun && holds;
             if !holds {
                 self.story += " It has released its lock.";
             } else if round != Round::NoFault {

@@ -110,7 +110,7 @@ async fn explore(
                     case = play(n, m, 2 * patience).await?;
                 }
                 pass.push(case.steps);
-                has_waited |= case.was_in_body;
+                has_waited |= case.was_in_function;
                 match case.stops {
                     [Stop::Ended, _] if m == 1 => break 'pass,
                     [_, Stop::Paused] => {}

@@ -98,8 +98,8 @@ pub(crate) fn ended(lock: &Lock, end: Loss) {
 }
 
 /// A caller dropped a body half-way, which makes `count` of them for `name` in its client.
-pub(crate) fn body_dropped(name: &Name, lock: &Lock, count: u64) {
-    metrics::body_dropped(name);
+pub(crate) fn function_dropped(name: &Name, lock: &Lock, count: u64) {
+    metrics::function_dropped(name);
     if count == 1 {
         event!(
             WARN,

@@ -3,7 +3,7 @@
 use stateright::{Model, Property};
 
 use super::bounds::{Bounds, CLAIM, Driver, Faults, PROMPT, SERVED_BY};
-use super::caller::{Attention, BodyEnd, Caller};
+use super::caller::{Attention, Caller, FunctionEnd};
 use super::fault::Fault;
 use super::messages::{Reply, Request, Response};
 use super::process::{Life, Process};
@@ -187,7 +187,7 @@ impl World {
                 // In runs with faults it would multiply the states, for a rule that holds without.
                 let before =
                     self.next_in_line_before(process).filter(|_| bounds.budget.faults == 0);
-                self.processes[process].came_behind[caller] = before;
+                self.processes[process].came_after[caller] = before;
                 self.processes[process].arrive(caller);
             }
             Action::Drive(process) => self.processes[process].drive(),
@@ -195,7 +195,9 @@ impl World {
                 self.left.drops -= 1;
                 self.processes[process].drop_caller(caller);
             }
-            Action::End(process, caller) => self.processes[process].end(caller, BodyEnd::Finished),
+            Action::End(process, caller) => {
+                self.processes[process].end(caller, FunctionEnd::Finished);
+            }
             Action::Execute(process, route) => {
                 let request = self.processes[process].messages.routes[route].pop_front().unwrap();
                 let reply = self.execute(process, &request);
@@ -249,7 +251,9 @@ impl World {
                     *attention = Attention::Stalled;
                 }
             }
-            Action::Stop(process, caller) => self.processes[process].end(caller, BodyEnd::Dropped),
+            Action::Stop(process, caller) => {
+                self.processes[process].end(caller, FunctionEnd::Dropped);
+            }
             Action::Thaw(process) => self.processes[process].life = Life::Running,
         }
     }

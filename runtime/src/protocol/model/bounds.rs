@@ -22,7 +22,7 @@ pub(super) struct Bounds {
     /// How many further places the confirmation of one asks for.
     pub(super) companions: usize,
     /// How long a body runs at most; it may end at any time before.
-    pub(super) body: Duration,
+    pub(super) work: Duration,
     /// Callers arrive until this long after the beginning.
     pub(super) arrive_within: Duration,
     /// How long a caller waits. `None` for callers that never give up.
@@ -95,12 +95,12 @@ impl Bounds {
 
 impl fmt::Display for Bounds {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { callers: [first, second], body, arrive_within, driver, release, .. } = self;
+        let Self { callers: [first, second], work, arrive_within, driver, release, .. } = self;
         let Self { lined_up, gave_up, kinds, companions, wait, faults: kind, budget, .. } = self;
         let Budget { faults, drops, stalls, extensions } = budget;
         write!(
             f,
-            "{first}+{second} callers of {kinds:?} within {arrive_within:?}, body {body:?}, \
+            "{first}+{second} callers of {kinds:?} within {arrive_within:?}, work {work:?}, \
              driver {driver:?}, release {release:?}, wait {wait:?}, {lined_up} lined up, \
              {gave_up} gave up, {companions} companions, {faults} faults of {kind:?}, \
              {drops} drops, {stalls} stalls, {extensions} extensions"

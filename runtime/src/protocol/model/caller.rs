@@ -65,12 +65,12 @@ pub(super) struct Holding {
     /// Whether the watchdog tracks the hold. False once the hold is lost.
     pub(super) watched: bool,
     pub(super) lost: bool,
-    pub(super) body_ends_by: Timestamp,
+    pub(super) function_ends_by: Timestamp,
 }
 
 /// How a body ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum BodyEnd {
+pub(super) enum FunctionEnd {
     /// Its future is dropped, by the caller or at the loss of the lock.
     Dropped,
     Finished,

@@ -3,7 +3,7 @@
 use std::task::Poll;
 
 use super::bounds::{EXTENDED, LEASE};
-use super::caller::{Attention, BodyEnd, Caller, Holding};
+use super::caller::{Attention, Caller, FunctionEnd, Holding};
 use super::messages::{Channel, Reply, RequestKind, Route, Sender};
 use super::process::{Breach, Process};
 use super::{environment, key};
@@ -37,7 +37,7 @@ impl Process {
     fn settings(&self, at: usize, until: Timestamp) -> WaitSettings {
         let (now, kind) = (self.now(), self.kinds[at % self.kinds.len()]);
         let deadline = self.patience.get(at).filter(|it| it.is_deadline);
-        let need = deadline.map_or(Need::NOTHING, |_| Need::NOTHING.and_body(until, self.body));
+        let need = deadline.map_or(Need::NOTHING, |_| Need::NOTHING.and_function(until, self.work));
         WaitSettings { now, kind, lease: LEASE, until: Some(until), need, max_waiters: usize::MAX }
     }
 
@@ -177,7 +177,7 @@ impl Process {
     }
 
     /// The body of a caller ends.
-    pub(super) fn end(&mut self, at: usize, body_end: BodyEnd) {
+    pub(super) fn end(&mut self, at: usize, function_end: FunctionEnd) {
         let Caller::Holding(holding) = self.callers[at].clone() else { return };
         let Holding { lock, hold, watched, granted, .. } = &holding;
         let now = self.now();
@@ -191,7 +191,8 @@ impl Process {
         }
         self.give_up(lock);
         let (lock, asked_at) = (lock.clone(), self.now());
-        if valid && body_end == BodyEnd::Finished && self.release == ReleaseMode::Background {
+        if valid && function_end == FunctionEnd::Finished && self.release == ReleaseMode::Background
+        {
             let release = Release::of_grant(lock.clone(), granted, asked_at);
             let until = release.until.max(deadline);
             let release = Release { until, ..release };
@@ -206,9 +207,9 @@ impl Process {
             return;
         }
         self.callers[at] = Caller::Releasing { lock: lock.clone(), granted, deadline, asked_at };
-        match body_end {
-            BodyEnd::Dropped => self.leave(at, None),
-            BodyEnd::Finished => {
+        match function_end {
+            FunctionEnd::Dropped => self.leave(at, None),
+            FunctionEnd::Finished => {
                 self.send(Route::Callers, Sender::Leaving(at), lock, RequestKind::Release);
             }
         }
@@ -242,7 +243,7 @@ impl Process {
     pub(super) fn drop_caller(&mut self, at: usize) {
         match self.callers[at].clone() {
             Caller::Away | Caller::Gone => {}
-            Caller::Holding(_) => self.end(at, BodyEnd::Dropped),
+            Caller::Holding(_) => self.end(at, FunctionEnd::Dropped),
             Caller::Releasing { .. } => self.leave(at, None),
             Caller::Settling { lock, granted } => self.give_back(at, &lock, granted),
             Caller::Trying { lock, channel, .. } => {
@@ -292,7 +293,7 @@ impl Process {
             granted,
             watched: true,
             lost: false,
-            body_ends_by: now + self.body,
+            function_ends_by: now + self.work,
         });
     }
 

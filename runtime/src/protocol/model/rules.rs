@@ -153,7 +153,7 @@ impl World {
         let still_waits =
             |next: &Arc<str>| self.store.places.iter().any(|(owner, _)| owner == next);
         self.processes.iter().any(|process| {
-            process.callers.iter().zip(&process.came_behind).any(|(caller, before)| {
+            process.callers.iter().zip(&process.came_after).any(|(caller, before)| {
                 matches!(caller, Caller::Holding(it) if !process.passed_on.contains_key(&it.lock.owner))
                     && before.as_ref().is_some_and(still_waits)
             })

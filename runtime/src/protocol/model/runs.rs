@@ -13,16 +13,16 @@ use crate::util::clock::Timestamp;
 
 const READERS_AND_WRITERS: [&[LockKind]; 2] = [&[Shared], &[Exclusive]];
 
-const NO_BODY: Duration = Duration::ZERO;
+const NO_WORK: Duration = Duration::ZERO;
 
 /// Long enough for a renewal.
-const BODY: Duration = Duration::from_millis(1_200);
+const WORK: Duration = Duration::from_millis(1_200);
 
 /// No faults, but a waiter may be dropped or no longer polled.
 #[test]
 #[cfg_attr(not(feature = "__slow"), ignore = "needs --features slow")]
 fn waiters_take_turns() {
-    let two_and_two = Bounds { callers: [2, 2], body: NO_BODY, ..bounds(0) };
+    let two_and_two = Bounds { callers: [2, 2], work: NO_WORK, ..bounds(0) };
     explore(
         two_and_two.stalls(1),
         &[two_and_two.drops(1).stalls(1), Bounds { callers: [2, 1], ..bounds(0) }.drops(1)],
@@ -33,7 +33,7 @@ fn waiters_take_turns() {
 #[test]
 #[cfg_attr(not(feature = "__slow"), ignore = "needs --features slow")]
 fn one_fault_among_waiters() {
-    let two_and_one = Bounds { callers: [2, 1], body: NO_BODY, ..bounds(1) };
+    let two_and_one = Bounds { callers: [2, 1], work: NO_WORK, ..bounds(1) };
     explore(
         two_and_one,
         &[
@@ -63,8 +63,8 @@ fn one_fault_around_a_hold() {
 #[test]
 #[cfg_attr(not(feature = "__slow"), ignore = "needs --features slow")]
 fn two_things_go_wrong() {
-    let one_and_one = Bounds { body: NO_BODY, ..bounds(1) };
-    let two_faults = Bounds { body: NO_BODY, ..bounds(2) };
+    let one_and_one = Bounds { work: NO_WORK, ..bounds(1) };
+    let two_faults = Bounds { work: NO_WORK, ..bounds(2) };
     explore(
         one_and_one.drops(1),
         &[
@@ -80,13 +80,13 @@ fn two_things_go_wrong() {
 #[cfg_attr(not(feature = "__slow"), ignore = "needs --features slow")]
 fn releases_go_on_in_the_background() {
     let release = Release::Background;
-    let two_and_one = Bounds { callers: [2, 1], body: NO_BODY, release, ..bounds(1) };
+    let two_and_one = Bounds { callers: [2, 1], work: NO_WORK, release, ..bounds(1) };
     explore(
         two_and_one,
         &[
             two_and_one.drops(1),
             Bounds { driver: Driver::AnyOrder, ..two_and_one },
-            Bounds { body: BODY, driver: Driver::AnyOrder, callers: [1, 1], ..two_and_one },
+            Bounds { work: WORK, driver: Driver::AnyOrder, callers: [1, 1], ..two_and_one },
         ],
     );
 }
@@ -113,13 +113,13 @@ fn no_wake_up_is_needed_for_progress() {
 #[test]
 fn several_hold_the_lock_beside_one_who_wants_it_alone() {
     let kinds = READERS_AND_WRITERS;
-    let readers = Bounds { callers: [2, 1], kinds, body: NO_BODY, ..bounds(1) };
+    let readers = Bounds { callers: [2, 1], kinds, work: NO_WORK, ..bounds(1) };
     explore(
         Bounds { faults: Faults::WakeUps, ..readers },
         &[
             readers,
             readers.drops(1),
-            Bounds { body: BODY, ..readers },
+            Bounds { work: WORK, ..readers },
             Bounds { driver: Driver::AnyOrder, ..readers },
         ],
     );
@@ -131,7 +131,7 @@ fn several_hold_the_lock_beside_one_who_wants_it_alone() {
 fn never_more_hold_the_lock_than_the_lowest_limit_says() {
     let kinds: [&[_]; 2] = [&[Limited(3)], &[Limited(2)]];
     let limited = Bounds { callers: [2, 1], kinds, ..bounds(1) };
-    let two = Bounds { body: NO_BODY, ..limited };
+    let two = Bounds { work: NO_WORK, ..limited };
     explore(two, &[limited, Bounds { callers: [2, 2], ..two }, two.drops(1)]);
 }
 
@@ -173,15 +173,15 @@ fn kinds_keep_their_order_in_an_overloaded_process() {
 
 /// The first waiter may run out of time. Two are short of time then, but only one has a deadline.
 #[test]
-fn queue_that_is_behind_passes_over_only_those_who_would_waste_the_lock() {
+fn overloaded_key_skips_only_those_who_would_waste_the_lock() {
     const WAIT: Duration = Duration::from_millis(250);
     const PATIENCE: &[Patience] = &[
         Patience { wait: Duration::from_millis(150), is_deadline: false },
         Patience { wait: WAIT, is_deadline: true },
         Patience { wait: WAIT, is_deadline: false },
     ];
-    let (body, wait) = (Duration::from_millis(200), Some(Duration::from_secs(3)));
-    let four = Bounds { body, wait, patience: PATIENCE, ..lined_up(4, [4, 1], [&[Exclusive]; 2]) };
+    let (work, wait) = (Duration::from_millis(200), Some(Duration::from_secs(3)));
+    let four = Bounds { work, wait, patience: PATIENCE, ..lined_up(4, [4, 1], [&[Exclusive]; 2]) };
     explore(four, &[four.drops(1), Bounds { driver: Driver::AnyOrder, ..four }]);
 }
 
@@ -195,7 +195,7 @@ fn processes_take_turns_on_the_places_of_a_limited_lock() {
 
 /// No faults, and some callers wait from the start.
 fn lined_up(lined_up: usize, callers: [usize; 2], kinds: [&'static [LockKind]; 2]) -> Bounds {
-    Bounds { callers, lined_up, kinds, body: NO_BODY, ..bounds(0) }
+    Bounds { callers, lined_up, kinds, work: NO_WORK, ..bounds(0) }
 }
 
 fn bounds(faults: u8) -> Bounds {
@@ -205,7 +205,7 @@ fn bounds(faults: u8) -> Bounds {
         lined_up: 0,
         gave_up: 0,
         companions: 2,
-        body: BODY,
+        work: WORK,
         arrive_within: Duration::ZERO,
         wait: None,
         patience: &[],

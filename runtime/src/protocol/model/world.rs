@@ -90,7 +90,7 @@ impl World {
         self.processes.iter().any(|process| {
             let busy = process.callers.iter().any(|caller| match caller {
                 Caller::Holding(holding) => {
-                    !holding.is_valid(self.now) || holding.body_ends_by <= self.now
+                    !holding.is_valid(self.now) || holding.function_ends_by <= self.now
                 }
                 Caller::Waiting { attention, .. } => *attention == Attention::Woken,
                 _ => false,
@@ -120,7 +120,7 @@ impl World {
                         }
                     }
                     for holding in process.holdings() {
-                        next = next.min(holding.body_ends_by).min(holding.hold.deadline());
+                        next = next.min(holding.function_ends_by).min(holding.hold.deadline());
                     }
                 }
             }

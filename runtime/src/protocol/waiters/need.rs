@@ -26,7 +26,7 @@ impl Need {
     }
 
     /// Adds the need to run the locked function, and to release its lock, before `deadline`.
-    pub(crate) fn and_body(self, deadline: Timestamp, mean_hold: Duration) -> Self {
+    pub(crate) fn and_function(self, deadline: Timestamp, mean_hold: Duration) -> Self {
         Self { answered_by: self.answered_by.min(deadline - mean_hold * HOLDS) }
     }
 

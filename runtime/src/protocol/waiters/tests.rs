@@ -385,10 +385,10 @@ fn short_wait_at_the_end_of_a_long_queue_is_heeded() {
 }
 
 /// An overloaded key. The waiter with ticket 1 is short of time, and that with ticket 2 is not.
-fn behind([short, later]: [LockKind; 2]) -> Fixture {
+fn overloaded([short, later]: [LockKind; 2]) -> Fixture {
     let (mut fixture, now) = (Fixture::of([]), Timestamp::ZERO + CLAIM);
     for (kind, until) in [(short, now), (short, now + CLAIM / 2), (later, now + LEASE)] {
-        let need = Need::NOTHING.and_body(until, CLAIM);
+        let need = Need::NOTHING.and_function(until, CLAIM);
         fixture.come_with(WaitSettings { kind, until: Some(until), need, ..SETTINGS });
     }
     fixture.waiters.environment_mut().now = now;
@@ -397,7 +397,7 @@ fn behind([short, later]: [LockKind; 2]) -> Fixture {
 }
 
 #[test]
-fn waiter_is_passed_over_only_for_an_offer_that_suits_the_next_and_is_not_shared() {
+fn waiter_is_skipped_only_for_an_offer_that_suits_the_next_and_is_not_shared() {
     for (kinds, served) in [
         ([Exclusive; 2], 2),
         ([Limited(2); 2], 2),
@@ -405,7 +405,7 @@ fn waiter_is_passed_over_only_for_an_offer_that_suits_the_next_and_is_not_shared
         ([Exclusive, Shared], 1),
         ([Limited(2), Exclusive], 1),
     ] {
-        let mut fixture = behind(kinds);
+        let mut fixture = overloaded(kinds);
         let (lock, companions) = fixture.claimed();
 
         fixture.waiters.confirmed(&lock, companions, Ok((Renewed::Renewed, 0)), granted());

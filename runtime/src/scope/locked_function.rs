@@ -11,7 +11,7 @@ use tokio::runtime::Handle;
 use tokio::time::timeout;
 
 use super::frame::{Frame, Frames};
-use super::{AfterDrop, Inside, LastPoll, Scope, accepted, body_start};
+use super::{AfterDrop, Inside, LastPoll, Scope, accepted, function_start};
 use crate::error::LockError;
 use crate::lease::HoldEnd;
 use crate::observe::telemetry;
@@ -31,15 +31,15 @@ pub(crate) enum Locks {
 }
 
 #[derive(Debug)]
-struct BodyScope {
+struct FunctionScope {
     locks: Locks,
-    progress: BodyProgress,
+    progress: FunctionProgress,
     watch: Watch,
 }
 
 /// How far a locked function has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum BodyProgress {
+pub(crate) enum FunctionProgress {
     NotBegun,
     /// Its last poll has not returned `Pending`: it runs, has ended, has panicked or was stopped.
     Polled,
@@ -82,11 +82,11 @@ impl Locks {
     }
 }
 
-impl BodyScope {
+impl FunctionScope {
     /// Fails if the locked function must not be polled.
     fn check(&mut self) -> Result<(), LockError> {
-        let is_first =
-            mem::replace(&mut self.progress, BodyProgress::Polled) == BodyProgress::NotBegun;
+        let is_first = mem::replace(&mut self.progress, FunctionProgress::Polled)
+            == FunctionProgress::NotBegun;
         if is_first && self.locks.frames().next().is_some() {
             return self.locks.begin();
         }
@@ -95,14 +95,15 @@ impl BodyScope {
 
     /// Registers the task of a pending locked function to be woken when a lock ends.
     fn watch(&mut self, cx: &mut Context<'_>) {
-        self.progress = BodyProgress::Pending;
+        self.progress = FunctionProgress::Pending;
         self.watch.poll(self.locks.stopping(), cx);
     }
 }
 
-impl Drop for BodyScope {
+impl Drop for FunctionScope {
     fn drop(&mut self) {
-        if let (BodyProgress::Pending, Locks::Own(Some(frames))) = (self.progress, &self.locks) {
+        if let (FunctionProgress::Pending, Locks::Own(Some(frames))) = (self.progress, &self.locks)
+        {
             report_drop(frames);
         }
     }
@@ -113,7 +114,7 @@ impl Drop for BodyScope {
 #[inline]
 pub(crate) fn begin<'a>(mut frames: impl Iterator<Item = &'a Frame>) -> Result<(), LockError> {
     frames.try_for_each(Frame::check)?;
-    body_start::note();
+    function_start::note();
     Ok(())
 }
 
@@ -146,23 +147,23 @@ pin_project! {
         last_poll: LastPoll,
         // `None` once it has ended or was dropped.
         #[pin]
-        body: Option<F>,
-        scope: BodyScope,
+        function: Option<F>,
+        scope: FunctionScope,
         after: AfterDrop,
     }
 }
 
 impl<F> Checked<F> {
-    pub(crate) fn new(body: F, locks: Locks) -> Self {
+    pub(crate) fn new(function: F, locks: Locks) -> Self {
         let mut last_poll = LastPoll::default();
-        let mut progress = BodyProgress::NotBegun;
+        let mut progress = FunctionProgress::NotBegun;
         if let Locks::Moved(_) = locks {
             let _inside = locks.enter();
             last_poll.record();
-            progress = BodyProgress::Pending;
+            progress = FunctionProgress::Pending;
         }
-        let scope = BodyScope { locks, progress, watch: Watch::default() };
-        Self { last_poll, body: Some(body), scope, after: AfterDrop }
+        let scope = FunctionScope { locks, progress, watch: Watch::default() };
+        Self { last_poll, function: Some(function), scope, after: AfterDrop }
     }
 
     pub(crate) fn locks(&self) -> &Locks {
@@ -171,7 +172,7 @@ impl<F> Checked<F> {
 
     /// Drops the locked function.
     pub(crate) fn clear(self: Pin<&mut Self>) {
-        self.project().body.set(None);
+        self.project().function.set(None);
     }
 }
 
@@ -180,9 +181,9 @@ impl<F: Future> Future for Checked<F> {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let mut this = self.project();
-        let Some(body) = this.body.as_mut().as_pin_mut() else { polled_after_end() };
+        let Some(function) = this.function.as_mut().as_pin_mut() else { polled_after_end() };
         let _inside = this.scope.locks.enter();
-        let outcome = match this.scope.check().map(|()| body.poll(cx)) {
+        let outcome = match this.scope.check().map(|()| function.poll(cx)) {
             Ok(Poll::Pending) => {
                 this.last_poll.record();
                 this.scope.watch(cx);
@@ -192,7 +193,7 @@ impl<F: Future> Future for Checked<F> {
             Err(error) => Err(error),
         };
         // Drop the locked function's captures before the caller releases the locks.
-        this.body.set(None);
+        this.function.set(None);
         Poll::Ready(outcome)
     }
 }
