@@ -1,4 +1,4 @@
-//! Cells that pass the outcome of an acquire to a body, which is created before the acquire.
+//! Cells that pass the outcome of an acquire to a locked function, which is created before the acquire.
 
 use std::sync::{Arc, OnceLock};
 
@@ -7,15 +7,15 @@ use crate::error::LockError;
 use crate::scope::held::HeldLock;
 use crate::util::mutex::Mutex;
 
-/// Passes the acquired lock to the body.
+/// Passes the acquired lock to the locked function.
 #[derive(Debug)]
 pub struct HeldCell(Arc<OnceLock<HeldLock>>);
 
-/// Passes the error of a refused lock to a body that calls the fallback itself.
+/// Passes the error of a refused lock to a locked function that calls the fallback itself.
 #[derive(Debug)]
 pub struct RefusalCell(Arc<Mutex<Option<LockError>>>);
 
-/// The writing ends of the cells that the body has asked for.
+/// The writing ends of the cells that the locked function has asked for.
 #[derive(Debug, Default)]
 pub(crate) struct Cells {
     held: Option<Arc<OnceLock<HeldLock>>>,
@@ -23,18 +23,18 @@ pub(crate) struct Cells {
 }
 
 impl HeldCell {
-    /// The lock that the body runs under.
+    /// The lock that the locked function runs under.
     ///
     /// # Panics
     ///
-    /// If the cell is empty. For a body that may run unlocked, the macros call
+    /// If the cell is empty. For a locked function that may run unlocked, the macros call
     /// [`held_if_locked`](Self::held_if_locked).
     #[must_use]
     pub fn held(self) -> HeldLock {
-        self.held_if_locked().expect("a body that cannot run unlocked has a lock")
+        self.held_if_locked().expect("a function that cannot run unlocked has a lock")
     }
 
-    /// The lock that the body runs under, if there is one.
+    /// The lock that the locked function runs under, if there is one.
     #[must_use]
     pub fn held_if_locked(self) -> Option<HeldLock> {
         self.0.get().cloned()
@@ -42,7 +42,7 @@ impl HeldCell {
 }
 
 impl RefusalCell {
-    /// The error, if the lock was refused. The body must then only call its fallback.
+    /// The error, if the lock was refused. The locked function must then only call its fallback.
     #[must_use]
     pub fn take(self) -> Option<LockError> {
         self.0.lock().take()
@@ -58,7 +58,7 @@ impl Cells {
         RefusalCell(Arc::clone(self.refusal.get_or_insert_default()))
     }
 
-    /// Tells the body of its lock.
+    /// Tells the locked function of its lock.
     pub(crate) fn tell(&self, entries: &Entries) {
         if let Some(cell) = &self.held
             && let Some(held) = entries.held_if_locked()
@@ -68,7 +68,8 @@ impl Cells {
         }
     }
 
-    /// Passes the error to the body, or returns it if the body has no cell for it.
+    /// Passes the error to the locked function, or returns it if the locked function has no cell for
+    /// it.
     pub(crate) fn refuse(&self, error: LockError) -> Result<(), LockError> {
         let Some(refusal) = &self.refusal else { return Err(error) };
         *refusal.lock() = Some(error);

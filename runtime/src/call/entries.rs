@@ -107,7 +107,7 @@ impl Entries {
     /// [`held_if_locked`](Self::held_if_locked).
     #[must_use]
     pub fn held(&self) -> HeldLock {
-        self.held_if_locked().expect("a body that cannot run unlocked has an entry")
+        self.held_if_locked().expect("a function that cannot run unlocked has an entry")
     }
 
     /// The function's view of the lock, or `None` if the function runs unlocked.

@@ -4,7 +4,7 @@
 //! made on a runtime blocks that thread, but does no other harm. Reentrancy follows the call chain
 //! here, too.
 //!
-//! A body that blocks cannot be stopped: when its lock is lost it keeps running, and
+//! A synchronous function cannot be stopped: when its lock is lost it keeps running, and
 //! [`HeldLock::is_lost`] returns true. With `strict` the call then returns
 //! `Lost { completed: true }`. At `max_hold` renewal stops, and the lease runs out.
 //!
@@ -196,11 +196,12 @@ impl Acquire {
     ///
     /// # Errors
     ///
-    /// The lock was refused, and the body dropped; or, with `strict`, it was found lost at the end.
+    /// The lock was refused, and the locked function dropped; or, with `strict`, it was found lost at
+    /// the end.
     pub fn run_blocking<T>(self, body: impl FnOnce() -> T) -> Result<T, Failure> {
         let entries = self.enter_blocking().map_err(Failure::Refused)?;
         let inside = entries.enter();
-        // The body's captures are dropped when it returns, before the release.
+        // The locked function's captures are dropped when it returns, before the release.
         let value = body();
         drop(inside);
         release(entries).map(|()| value).map_err(Failure::Lost)

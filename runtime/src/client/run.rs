@@ -1,4 +1,4 @@
-//! The future of a call whose body is made once the lock is there.
+//! The future of a call whose locked function is made once the lock is there.
 
 use std::future::Future;
 use std::pin::Pin;

@@ -27,8 +27,8 @@ impl LockClient {
     /// 2. For up to four fifths of `grace`, it waits for the server, for ticks, and for the futures of
     ///    [`finish`](crate::tasks::finish) and [`instrument`](crate::tasks::LockScope::instrument)
     ///    that have used this client, except a leader's. All of them still get their locks.
-    /// 3. It calls [`shutdown`](Self::shutdown), which drops the bodies that still run after nine
-    ///    tenths of `grace`. The rest is for releases and the last replies.
+    /// 3. It calls [`shutdown`](Self::shutdown), which drops the locked functions that still run after
+    ///    nine tenths of `grace`. The rest is for releases and the last replies.
     ///
     /// Step 2 does not wait for other tasks, such as the handler of a WebSocket. In step 3 they get no
     /// new locks, so work that needs a second lock can be left half done, although `serve` returns

@@ -54,7 +54,7 @@ impl LockClient {
             return Report { cut_short: None, released: Ok(()) };
         }
         let cut_short = keys_at_work(&state.table());
-        // The bodies notice that their holds have ended, and release.
+        // The locked functions notice that their holds have ended, and release.
         for lock in state.update(LockTable::end_all_holds) {
             state.report_loss(&lock, Loss::ShutDown);
         }

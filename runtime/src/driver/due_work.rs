@@ -61,6 +61,6 @@ impl DueWork {
     }
 }
 
-/// The time for a cancellable body to be dropped after its hold is lost. The default lease leaves
-/// the same margin.
+/// The time for a cancellable locked function to be dropped after its hold is lost. The default lease
+/// leaves the same margin.
 const STOPPED_WITHIN: Duration = Duration::from_millis(100);

@@ -57,9 +57,9 @@ pub(crate) struct Counts {
     pub(crate) failed: u64,
     /// Locks that were lost before their work finished.
     pub(crate) lost: u64,
-    /// Bodies that their callers dropped half-way.
+    /// Locked functions that their callers dropped half-way.
     pub(crate) dropped_bodies: u64,
-    /// Whether a body with `OnLost::Signal` has begun inside a lock that would drop it.
+    /// Whether a locked function with `OnLost::Signal` has begun inside a lock that would drop it.
     pub(crate) was_overruled: bool,
     /// Renewals that the store confirmed.
     pub(crate) renewed: u64,

@@ -48,7 +48,7 @@ pub(super) fn lost(name: &Name, cause: &'static str) {
     count(LOST, &labels(name, "cause", cause), 1);
 }
 
-/// Counts a body that its caller dropped half-way.
+/// Counts a locked function that its caller dropped half-way.
 pub(super) fn function_dropped(name: &Name) {
     count(DROPPED_BODIES, &[("lock", name.clone())], 1);
 }

@@ -1,10 +1,10 @@
 //! Updates the metrics that no call records: how many locks are held, for how long, and how often
 //! they were renewed.
 //!
-//! A scrape may come at any time, even while all bodies sleep. So one thread records these metrics
-//! every second. It combines all clients of the process, because they would overwrite each other's
-//! gauges. It also adds zero to every counter: a series that starts with its first event shows no
-//! increase to alert on, and exporters with an idle timeout drop series that are not updated.
+//! A scrape may come at any time, even while all locked functions sleep. So one thread records these
+//! metrics every second. It combines all clients of the process, because they would overwrite each
+//! other's gauges. It also adds zero to every counter: a series that starts with its first event shows
+//! no increase to alert on, and exporters with an idle timeout drop series that are not updated.
 
 use std::collections::HashMap;
 use std::sync::{MutexGuard, Weak};

@@ -2,7 +2,7 @@
 //!
 //! Exporters only send a span once it has ended. The wait therefore has its own span, which records
 //! the owner string even if the hold never ends. Neither span is entered, so they do not change
-//! what a body logs.
+//! what a locked function logs.
 
 use std::mem;
 use std::time::Duration;

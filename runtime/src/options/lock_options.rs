@@ -30,7 +30,7 @@ pub struct LockOptions {
 /// Determines what happens to a locked function when its lock is lost.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Deserialize), serde(rename_all = "snake_case"))]
-// Exhaustive: there is no third thing to do with a running body.
+// Exhaustive: there is no third thing to do with a running locked function.
 pub enum OnLost {
     /// The locked function is cancelled, and the call returns `Lost`.
     #[default]

@@ -101,7 +101,7 @@ pub(crate) struct Settings {
     pub(crate) fencing: bool,
     /// Whether the caller stands by to become the leader. The protocol does not care.
     pub(crate) is_election: bool,
-    /// Whether the call may let go of the hold before its body begins.
+    /// Whether the call may let go of the hold before its locked function begins.
     pub(crate) is_tentative: bool,
     /// Whether `min_hold` is that of one key, and another key of the call declares a different one.
     pub(crate) ignores_a_min_hold: bool,
@@ -191,7 +191,8 @@ impl Settings {
         Self { lease: self.max_hold.min(nanos(lease)), ..self }
     }
 
-    /// For one of several keys: its body begins only when the call has them all, within `wait`.
+    /// For one of several keys: its locked function begins only when the call has them all, within
+    /// `wait`.
     pub(crate) fn make_tentative(&mut self) {
         self.is_tentative = true;
         self.max_hold = self.max_hold.saturating_add(self.wait);

@@ -1,4 +1,4 @@
-//! Tells [`finish`](crate::finish) that a body has begun during its poll.
+//! Tells [`finish`](crate::finish) that a locked function has begun during its poll.
 
 use std::cell::Cell;
 
@@ -8,13 +8,14 @@ thread_local! {
     static HAS_BEGUN: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Notes that a body begins, or that a guard is returned.
+/// Notes that a locked function begins, or that a guard is returned.
 #[inline]
 pub(crate) fn note() {
     HAS_BEGUN.set(true);
 }
 
-/// Sees the bodies that begin on this thread until it is dropped. A lookout around it sees them too.
+/// Sees the locked functions that begin on this thread until it is dropped. A lookout around it sees
+/// them too.
 pub(crate) struct Lookout {
     had_begun: bool,
 }
@@ -24,7 +25,7 @@ impl Lookout {
         Self { had_begun: HAS_BEGUN.replace(false) }
     }
 
-    /// Whether a body has begun since [`new`](Self::new).
+    /// Whether a locked function has begun since [`new`](Self::new).
     pub(crate) fn end(self) -> bool {
         HAS_BEGUN.get()
     }

@@ -1,4 +1,4 @@
-//! A body's view of the lock that it runs under.
+//! A locked function's view of the lock that it runs under.
 
 use std::fmt;
 use std::future::poll_fn;

@@ -69,10 +69,10 @@ pin_project! {
     /// The future of [`LockScope::instrument`]: the output, or how a hold ended.
     #[must_use = "futures do nothing unless polled"]
     pub struct Instrumented<F> {
-        // Before the holds, so that a drop ends the body first.
+        // Before the holds, so that a drop ends the locked function first.
         #[pin]
         checked: Checked<F>,
-        // Keeps the holds alive as long as the body. An error if one was released before.
+        // Keeps the holds alive as long as the locked function. An error if one was released before.
         holds: Result<Vec<Arc<Hold>>, LockError>,
         // Keeps the siblings of nested calls waiting.
         permits: Vec<Arc<NestedPermit>>,
@@ -81,8 +81,8 @@ pin_project! {
 }
 
 impl<F> Instrumented<F> {
-    /// Continues `work` that began in `scope`, in place of the bodies there. Drops it if a lock has
-    /// ended.
+    /// Continues `work` that began in `scope`, in place of the locked functions there. Drops it if a
+    /// lock has ended.
     pub(super) fn take_over(work: F, scope: Scope, accepted: Accepted) -> Option<Self> {
         let checked = Checked::new(work, Locks::Moved(scope));
         let locks = checked.locks();

@@ -45,8 +45,8 @@ impl LockTable {
         self.watchdog.insert(hold, lease, tag, overlong_at)
     }
 
-    /// Keeps a tentative hold for its body: it enters the statistics as asked for at `asked_at`, and
-    /// its `max_hold` begins.
+    /// Keeps a tentative hold for its locked function: it enters the statistics as asked for at
+    /// `asked_at`, and its `max_hold` begins.
     pub(crate) fn keep_hold(
         &mut self,
         id: HoldId,

@@ -73,9 +73,11 @@ pub(crate) fn in_background(client: &Arc<ClientState>, mut release: Release) {
             let id = client.update(|table| table.releases.add_sent(release, sent_at));
             let (client, home) = (Arc::clone(client), here.clone());
             let sent = SentRelease { client, lock, sent_at, logs, id, answered: false };
-            // The waker owns the request, which holds the waker. The reply breaks this cycle, or else
-            // the end of the connection does. Replies on a channel come in order, so such cycles number
-            // at most the peak number of holds, plus the releases that the driver knows to be in flight.
+            // The waker owns the request, which holds the waker. This reference cycle keeps both alive
+            // until the reply arrives or the connection ends. Such cycles cannot pile up without limit:
+            // replies on a channel come in order, so while this one is missing, no later acquire on the
+            // channel is granted. Only holds that exist already, and acquires that their callers give
+            // up, can add further releases, and a connection that stays silent is closed.
             waker.set(move || sent.take_reply(request, &home));
         }
     }

@@ -20,7 +20,7 @@ pub(super) struct Call<'a, T> {
     pub(super) store: MemoryStore,
     /// The keys that it has locked so far.
     pub(super) keys: BTreeSet<Arc<str>>,
-    /// Whether a locked body has begun in it, under any client.
+    /// Whether a locked function has begun in it, under any client.
     pub(super) has_begun: bool,
     client: LockClient,
     woken: Arc<Woken>,

@@ -37,7 +37,7 @@ pub(super) struct Case {
     pub(super) steps: Vec<usize>,
     pub(super) slowest: Duration,
     pub(super) was_blocked: bool,
-    /// Whether the first call was paused in a body that had its lock.
+    /// Whether the first call was paused in a locked function that had its lock.
     pub(super) was_in_function: bool,
     /// Whether both calls have returned, so that a panic comes from the check.
     have_returned: bool,
@@ -45,8 +45,8 @@ pub(super) struct Case {
 
 impl Case {
     /// Runs the first call `n` steps from its grant, then the rival `m` steps, then both to their
-    /// ends. If a body is to be stopped, `m` is the step of the first call at which that happens.
-    /// Fails with the reason why the case would prove nothing.
+    /// ends. If a locked function is to be stopped, `m` is the step of the first call at which that
+    /// happens. Fails with the reason why the case would prove nothing.
     pub(super) async fn play<A: Debug, B: Debug>(
         &mut self,
         round: Round,

@@ -97,7 +97,7 @@ pub(crate) fn ended(lock: &Lock, end: Loss) {
     }
 }
 
-/// A caller dropped a body half-way, which makes `count` of them for `name` in its client.
+/// A caller dropped a locked function half-way, which makes `count` of them for `name` in its client.
 pub(crate) fn function_dropped(name: &Name, lock: &Lock, count: u64) {
     metrics::function_dropped(name);
     if count == 1 {
@@ -114,7 +114,7 @@ pub(crate) fn function_dropped(name: &Name, lock: &Lock, count: u64) {
     }
 }
 
-/// A body of `name` with `OnLost::Signal` runs inside the lock of `outer`, which cancels.
+/// A locked function of `name` with `OnLost::Signal` runs inside the lock of `outer`, which cancels.
 pub(crate) fn signal_overruled(name: &Name, outer: &str) {
     event!(
         WARN,
@@ -241,7 +241,8 @@ pub(crate) fn release_unanswered(lock: &Lock, error: &StoreError) {
     }
 }
 
-/// A release found the lock already gone, so the body may have overlapped with another holder.
+/// A release found the lock already gone, so the locked function may have overlapped with another
+/// holder.
 pub(crate) fn release_found_gone(lock: &Lock) {
     metrics::release_failed("gone");
     if within_limit!(WARN, "more locks were gone at their release", "distlock.locks") {
@@ -254,7 +255,8 @@ pub(crate) fn release_found_gone(lock: &Lock) {
     }
 }
 
-/// A body runs without its lock, because the store is unavailable and the caller allows that.
+/// A locked function runs without its lock, because the store is unavailable and the caller allows
+/// that.
 pub(crate) fn runs_unlocked(error: &LockError) {
     if within_limit!(WARN, "more calls ran without their lock", "distlock.calls") {
         event!(
@@ -269,7 +271,7 @@ pub(crate) fn runs_unlocked(error: &LockError) {
 /// that no retry cures, except for losses, which have a warning of their own.
 pub(crate) fn error_replaced(error: &LockError) {
     let lock = error.lock().unwrap_or("unnamed");
-    // A `ShutDown` without a name has stopped a body that had its lock.
+    // A `ShutDown` without a name has stopped a locked function that had its lock.
     let is_refusal = error.lock().is_some();
     // Two limits, so that a flood of bad input cannot hide a mistake.
     if error.is_mistake() {

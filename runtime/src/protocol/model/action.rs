@@ -20,7 +20,7 @@ pub(super) enum Action {
     Drive(usize),
     /// A caller's future is dropped.
     Drop(usize, usize),
-    /// A body ends.
+    /// A locked function ends.
     End(usize, usize),
     /// The store executes the next request of a route.
     Execute(usize, usize),
@@ -39,7 +39,7 @@ pub(super) enum Action {
     Poll(usize, usize),
     /// A waiting caller is not polled from now on.
     Stall(usize, usize),
-    /// A body is stopped, since its lock is lost.
+    /// A locked function is stopped, since its lock is lost.
     Stop(usize, usize),
     Thaw(usize),
 }

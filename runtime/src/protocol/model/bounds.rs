@@ -21,7 +21,7 @@ pub(super) struct Bounds {
     pub(super) kinds: [&'static [LockKind]; 2],
     /// How many further places the confirmation of one asks for.
     pub(super) companions: usize,
-    /// How long a body runs at most; it may end at any time before.
+    /// How long a locked function runs at most; it may end at any time before.
     pub(super) work: Duration,
     /// Callers arrive until this long after the beginning.
     pub(super) arrive_within: Duration,
@@ -31,7 +31,7 @@ pub(super) struct Bounds {
     pub(super) patience: &'static [Patience],
     pub(super) faults: Faults,
     pub(super) driver: Driver,
-    /// Whether bodies that finish wait for the answers to their releases.
+    /// Whether locked functions that finish wait for the answers to their releases.
     pub(super) release: Release,
     pub(super) budget: Budget,
 }
@@ -40,7 +40,7 @@ pub(super) struct Bounds {
 #[derive(Clone, Copy, Debug, Hash)]
 pub(super) struct Patience {
     pub(super) wait: Duration,
-    /// Whether its body must end by then, too.
+    /// Whether its locked function must end by then, too.
     pub(super) is_deadline: bool,
 }
 

@@ -16,14 +16,14 @@ pub(super) enum Caller {
     /// Gone again, with or without having had the lock.
     Gone,
     Holding(Holding),
-    /// Its body has ended, and the release was sent.
+    /// Its locked function has ended, and the release was sent.
     Releasing {
         lock: Lock,
         granted: Granted,
         deadline: Timestamp,
         asked_at: Timestamp,
     },
-    /// The caller has a stale grant, and renews it before its body starts.
+    /// The caller has a stale grant, and renews it before its locked function starts.
     Settling {
         lock: Lock,
         granted: Granted,
@@ -68,7 +68,7 @@ pub(super) struct Holding {
     pub(super) function_ends_by: Timestamp,
 }
 
-/// How a body ends.
+/// How a locked function ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FunctionEnd {
     /// Its future is dropped, by the caller or at the loss of the lock.
@@ -99,7 +99,7 @@ impl Caller {
 }
 
 impl Holding {
-    /// Whether its body may be polled.
+    /// Whether its locked function may be polled.
     pub(super) fn is_valid(&self, now: Timestamp) -> bool {
         !self.lost && now < self.hold.deadline()
     }

@@ -176,7 +176,7 @@ impl Process {
         }
     }
 
-    /// The body of a caller ends.
+    /// The locked function of a caller ends.
     pub(super) fn end(&mut self, at: usize, function_end: FunctionEnd) {
         let Caller::Holding(holding) = self.callers[at].clone() else { return };
         let Holding { lock, hold, watched, granted, .. } = &holding;

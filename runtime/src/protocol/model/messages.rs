@@ -71,7 +71,7 @@ pub(super) enum Sender {
     Driver(ReleaseId),
     /// A caller that waits for the answer to its release.
     Leaving(usize),
-    /// A caller that got the lock late, and renews it before its body begins.
+    /// A caller that got the lock late, and renews it before its locked function begins.
     Settling(usize),
     /// The watchdog, for a caller that holds the lock.
     Watchdog(usize),

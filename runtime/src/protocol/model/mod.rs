@@ -21,8 +21,8 @@
 //!
 //! Time advances only when nothing is due, and then jumps to the next event: a timer, the end of a
 //! TTL, a deadline, or the latest arrival of a delayed message. So a path without faults takes no
-//! longer than its bodies do, and latency is one more kind of fault. Every path ends, since each
-//! caller arrives once. So "eventually" is checked on every path as a time limit from [`bounds`].
+//! longer than its locked functions do, and latency is one more kind of fault. Every path ends, since
+//! each caller arrives once. So "eventually" is checked on every path as a time limit from [`bounds`].
 //!
 //! # Mistakes that the rules catch
 //!
@@ -47,7 +47,8 @@
 //! | a hold that was passed on takes the next one out of the queue | each hold is known to its queue |
 //!
 //! Passing on or taking a lock after its deadline breaks no rule, because two later checks catch
-//! it: the body is not polled past the deadline, and the next holder renews a stale grant first.
+//! it: the locked function is not polled past the deadline, and the next holder renews a stale grant
+//! first.
 //!
 //! # What is not modelled
 //!

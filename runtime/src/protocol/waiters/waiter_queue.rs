@@ -61,6 +61,7 @@ pub(super) struct Waiter {
     pub(super) kind: LockKind,
     /// In nanoseconds.
     lease: u64,
+    /// When it joined the queue.
     pub(super) since: Timestamp,
     /// When its `wait` ends.
     pub(super) until: Timestamp,
@@ -314,8 +315,10 @@ impl Hash for WaiterQueue {
     }
 }
 
-// Only the presence of a waker affects later steps, so its identity and `ahead` are not hashed.
-// `since` matters only to a need, and follows from `until` then.
+// The model explores states with the same hash only once, so the hash leaves out what cannot affect
+// later steps: `ahead`, and which waker is stored. It also leaves out `since`, which affects later
+// steps only if the waiter has a `need`. The model fixes such a waiter's `wait`, so two states that
+// agree in `until` also agree in `since`.
 impl Hash for Waiter {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         (self.ticket, self.kind, self.lease, self.until, self.need).hash(hasher);

@@ -1,4 +1,4 @@
-//! Tries a lock on a server, before the server is trusted with one.
+//! The self-test, or *rehearsal*: tries a lock on a server, before the server is trusted with one.
 //!
 //! The real commands and scripts take a random key, try it as a second owner, renew it and release
 //! it, in one round trip. A flush or a failover in between makes a healthy server answer wrongly, and
