@@ -186,7 +186,7 @@ impl Gathering {
         let mut caller = self.caller(wanted).ok()?;
         let mut attempt = self.attempt(wanted);
         attempt.set_aside();
-        let tried = timeout(caller.settings().wait(), caller.try_once()).await.ok()?;
+        let tried = timeout(caller.settings.wait(), caller.try_once()).await.ok()?;
         match &tried {
             Ok(_) => wanted.holder = None,
             Err(Refusal::Held(holder)) => wanted.holder.clone_from(holder),
@@ -304,7 +304,7 @@ impl Taken {
         if wanted.position >= CONCURRENT_KEYS {
             Arc::get_mut(&mut hold).expect("nobody has entered it yet").leave_release_to_driver();
         }
-        caller.client().outages.call_served();
+        caller.client.outages.call_served();
         telemetry::acquired(hold.lease().lock());
         hold.lease().give_up_min_hold();
         Self::New { hold, attempt, asked_at: caller.call().begun_at }

@@ -108,17 +108,17 @@ fn acquire(client: &Arc<ClientState>, key: &NamedKey, settings: &Settings) -> Be
     let mut caller = Caller::new(Arc::clone(client), text, name, settings);
     Begun::Waiting(Box::pin(async move {
         let outcome = caller.acquire().await;
-        let client = caller.client();
+        let client = &caller.client;
         match outcome {
             Ok(hold) => {
                 client.outages.call_served();
                 telemetry::acquired(hold.lease().lock());
                 let timer = attempt.acquired(hold.lease());
-                Ok(Entries::one(Entered::first(hold, caller.settings(), timer), caller.settings()))
+                Ok(Entries::one(Entered::first(hold, &caller.settings, timer), &caller.settings))
             }
             Err(refusal) => {
-                let mut call = CallHistory::new(caller.settings().wait());
-                call.add_queueing(caller.key(), caller.queued_for());
+                let mut call = CallHistory::new(caller.settings.wait());
+                call.add_queueing(&caller.key, caller.queued_for());
                 Err(FailedCall { error: caller.fail(refusal, Duration::ZERO, &call), attempt })
             }
         }

@@ -20,17 +20,15 @@ use tokio::task::coop::consume_budget;
 use tokio::time::{sleep, timeout};
 
 use super::direct_try::DirectTry;
-use super::history::{CallHistory, CallerHistory};
+use super::history::CallerHistory;
 use super::pending_grant::PendingGrant;
-use super::refusal::{Refusal, Verdict, check_running, within_wait};
+use super::refusal::{Refusal, check_running, within_wait};
 use super::wait_mode::WaitMode;
 use super::{Grant, Hold};
-use crate::backend::{Channel, Expiry, Lock, StoreErrorKind};
-use crate::error::{LockError, LockErrorKind};
+use crate::backend::{Channel, Lock, StoreErrorKind};
 use crate::observe::by_name::Call;
 use crate::observe::name::Name;
 use crate::observe::overload::Unserved;
-use crate::observe::telemetry;
 use crate::options::Settings;
 use crate::protocol::releases::{Release, SettledBy};
 use crate::protocol::waiters::{Admission, FailedTry, Need, Ticket, WaitSettings};
@@ -45,12 +43,12 @@ use crate::util::invariant::invariant;
 /// before and after the wait are boxed.
 #[derive(Debug)]
 pub(crate) struct Caller {
-    client: Arc<ClientState>,
-    key: Arc<str>,
-    name: Name,
-    settings: Settings,
-    begun_at: Timestamp,
-    mode: WaitMode,
+    pub(crate) client: Arc<ClientState>,
+    pub(crate) key: Arc<str>,
+    pub(super) name: Name,
+    pub(crate) settings: Settings,
+    pub(super) begun_at: Timestamp,
+    pub(super) mode: WaitMode,
     /// Whether its call has to get further keys within the same `wait`.
     pub(crate) lacks_other_keys: bool,
     place: QueuePlace,
@@ -99,18 +97,6 @@ impl Caller {
             late_grant: None,
             history: CallerHistory::default(),
         }
-    }
-
-    pub(crate) fn client(&self) -> &ClientState {
-        &self.client
-    }
-
-    pub(crate) fn key(&self) -> &Arc<str> {
-        &self.key
-    }
-
-    pub(crate) fn settings(&self) -> &Settings {
-        &self.settings
     }
 
     /// Acquires a hold of the key within `settings.wait()`. Retries if a grant cannot be used.
@@ -302,85 +288,16 @@ impl Caller {
         self.mode.until().map(|until| until.since(self.client.now()))
     }
 
-    /// Turns a refusal of [`acquire`](Self::acquire) into the call's error, and records the failure.
-    /// The call has `spent` some of its `wait` on other keys.
-    ///
-    /// Call this before dropping the caller: the queue forgets the holder when its last waiter leaves.
-    pub(crate) fn fail(&self, refusal: Refusal, spent: Duration, call: &CallHistory) -> LockError {
-        let (client, key) = (&self.client, &self.key);
-        let ticket = if let QueuePlace::Waiting(ticket) = self.place { Some(ticket) } else { None };
-        let mut report = client.update(|table| {
-            let mut report = table.waiters.report(key, self.begun_at, ticket);
-            // Read the holder and its pending release in one update of the table. If the release were
-            // settled between two reads, the owner that it gave up would be reported as a live holder.
-            report.is_given_up =
-                report.owner.as_ref().is_some_and(|it| table.releases.gives_up(it));
-            report
-        });
-        let verdict = refusal.verdict(client, key, &mut report, &self.history, call);
-        client.update(|table| {
-            let by_name = &mut table.stats;
-            by_name.failed(&self.name);
-            let name = by_name.id(&self.name);
-            report.usual_hold = by_name.get_mut(name).usual_hold();
-            if let (Refusal::TimedOut, Some(holder), None) =
-                (&refusal, &report.owner, &report.last_error)
-                && !self.settings.expects_a_holder()
-            {
-                by_name.timeouts.add(&self.name, key, holder, client.now());
-            }
-        });
-        if client.capabilities.expiry != Expiry::WithLease {
-            // Without leases, the end of the other hold cannot be predicted.
-            report.expected_end = None;
-        }
-        report.assumed_lease = match client.capabilities.expiry {
-            Expiry::WithProcess => Settings::DEFAULT.lease(),
-            Expiry::WithLease | Expiry::WithSession(_) => self.settings.lease(),
-        };
-        let error = refusal
-            .error(verdict.clone(), client, key, self.settings.capacity.kind(), &report)
-            .with_waited(client.now().since(self.begun_at - spent));
-        self.record(&error);
-        match verdict {
-            // The holder from the earlier try is added only after `record`. So the calling code gets a
-            // busy error, while the log and the page for operators show what the wait itself has found.
-            Verdict::BusyAtLastTry(holder) => error.with_owner(Some(holder)).busy(),
-            _ => error,
-        }
-    }
-
-    /// Reports the call's `error` to the log and to the page for operators.
-    fn record(&self, error: &LockError) {
-        if error.kind() == LockErrorKind::Backend {
-            self.client.outages.call_failed(error);
-        }
-        self.client.recent.refused(error, &self.settings);
-        if let Some(key) = error.key().filter(|_| error.is_busy()) {
-            let is_full = error.kind() == LockErrorKind::QueueFull;
-            self.note_overload(key, if is_full { Unserved::QueueFull } else { Unserved::TimedOut });
-        }
-    }
-
-    /// Counts this caller if it was ready to wait for the busy `key`, and logs a summary if one is due.
-    fn note_overload(&self, key: &str, why: Unserved) {
-        if !self.mode.queues() || self.settings.is_election {
-            return;
-        }
-        let mut table = self.client.table();
-        let name = table.stats.id(&self.name);
-        if let Some(refusals) = table.stats.get_mut(name).refusals.add(why, self.client.now()) {
-            let waiting = table.waiters.waiting(key);
-            drop(table);
-            telemetry::overloaded(&self.name, key, refusals, waiting);
-        }
+    /// The caller's ticket, while it waits in the queue.
+    pub(super) fn ticket(&self) -> Option<Ticket> {
+        if let QueuePlace::Waiting(ticket) = self.place { Some(ticket) } else { None }
     }
 
     /// Whether dropping this caller now is a sign of overload: other waiters have got the lock since it
     /// came, yet it is cancelled before its turn, as by a request's timeout. During a shutdown, callers
     /// are cancelled for another reason.
     fn is_cancelled_by_overload(&self) -> bool {
-        let QueuePlace::Waiting(ticket) = self.place else { return false };
+        let Some(ticket) = self.ticket() else { return false };
         let table = self.client.table();
         table.waiters.has_served_since(&self.key, ticket)
             && !(table.duties.is_draining || table.is_shut_down())

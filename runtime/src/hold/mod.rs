@@ -22,6 +22,7 @@ use crate::util::invariant::invariant;
 pub(crate) mod caller;
 mod direct_try;
 pub(crate) mod extension;
+mod failure;
 pub(crate) mod history;
 mod pending_grant;
 pub(crate) mod refusal;
