@@ -1,4 +1,7 @@
-//! Cells that pass the outcome of an acquire to a locked function, which is created before the acquire.
+//! Cells that pass the outcome of an acquire to a locked function.
+//!
+//! The macros build that function's future or closure before the lock is acquired, so it cannot capture
+//! the outcome. It captures these cells instead, and the acquire fills them.
 
 use std::sync::{Arc, OnceLock};
 

@@ -15,13 +15,13 @@ impl Caller {
     /// Turns a refusal of [`acquire`](Self::acquire) into the call's error, and records the failure.
     /// The call has `spent` some of its `wait` on other keys.
     ///
-    /// Call this before dropping the caller: the queue forgets the holder when its last waiter leaves.
+    /// Call this before dropping `self`: the queue forgets the holder when its last waiter leaves.
     pub(crate) fn fail(&self, refusal: Refusal, spent: Duration, call: &CallHistory) -> LockError {
         let (client, key) = (&self.client, &self.key);
         let mut report = client.update(|table| {
             let mut report = table.waiters.report(key, self.begun_at, self.ticket());
-            // Read the holder and its pending release in one update of the table. If the release were
-            // settled between two reads, the owner that it gave up would be reported as a live holder.
+            // Read the key's owner, and whether this process is releasing that owner, in one update of the
+            // table. If the release finished between two reads, a released owner would look like a holder.
             report.is_given_up =
                 report.owner.as_ref().is_some_and(|it| table.releases.gives_up(it));
             report
@@ -52,8 +52,9 @@ impl Caller {
             .with_waited(client.now().since(self.begun_at - spent));
         self.record(&error);
         match verdict {
-            // The holder from the earlier try is added only after `record`. So the calling code gets a
-            // busy error, while the log and the page for operators show what the wait itself has found.
+            // `wait` ended before the store answered, but the call's previous try had found the key held.
+            // The calling code gets a busy error that names this holder. That happens after `record`, so
+            // the log and the page for operators show the original error: the store did not answer in time.
             Verdict::BusyAtLastTry(holder) => error.with_owner(Some(holder)).busy(),
             _ => error,
         }
@@ -71,7 +72,8 @@ impl Caller {
         }
     }
 
-    /// Counts this caller if it was ready to wait for the busy `key`, and logs a summary if one is due.
+    /// Counts this caller as unserved in the overload statistics, and logs a summary if one is due. A
+    /// caller that does not queue, or that is a candidate for leader, is no sign of overload.
     pub(super) fn note_overload(&self, key: &str, why: Unserved) {
         if !self.mode.queues() || self.settings.is_election {
             return;

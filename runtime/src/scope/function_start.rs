@@ -1,21 +1,22 @@
-//! Tells [`finish`](crate::finish) that a locked function has begun during its poll.
+//! Lets [`finish`](crate::finish) detect that a locked function began while it polled its inner future.
+//! From then on, that future must run to its end even if its caller drops it.
 
 use std::cell::Cell;
 
 thread_local! {
-    /// Has a meaning only under a [`Lookout`], which clears it first. So a call sets it without
-    /// asking whether anybody looks.
+    /// Read only by a [`Lookout`], which clears it when it is created. So `note` can set it without
+    /// checking whether a `Lookout` exists.
     static HAS_BEGUN: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Notes that a locked function begins, or that a guard is returned.
+/// Notes that a locked function begins, or that an acquire returns a guard.
 #[inline]
 pub(crate) fn note() {
     HAS_BEGUN.set(true);
 }
 
-/// Sees the locked functions that begin on this thread until it is dropped. A lookout around it sees
-/// them too.
+/// Detects whether a locked function begins on this thread while this value lives. Lookouts can nest:
+/// the outer one also detects whatever the inner one does.
 pub(crate) struct Lookout {
     had_begun: bool,
 }

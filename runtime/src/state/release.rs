@@ -2,14 +2,17 @@
 //!
 //! A release whose caller does not wait for the reply is sent on the caller's own channel if that is
 //! open. It is written before the caller continues, because the program may exit right afterwards.
-//! The request is first polled before any other caller can see that the hold has ended, so it
-//! precedes every later acquire on that channel. It is also added to the driver's
-//! [`Releases`](crate::protocol::releases::Releases), and the driver resends it unless a reply comes
-//! soon: the caller's runtime may block, stop being polled, or shut down.
+//! The first poll of the request fixes its position on the channel. That poll happens before any other
+//! caller can see that the hold has ended, so the release precedes every later acquire on that channel.
 //!
-//! The reply is handled inside the waker, without a task. A task would wake a second worker thread,
-//! which costs the caller's next call a good part of a round trip. A task is spawned only if the
-//! request is still pending after the wake-up, or if the reply must be logged.
+//! The release is also added to the [`Releases`](crate::protocol::releases::Releases) of the driver, the
+//! background loop of the `LockClient`. The driver resends it unless a reply comes soon: the caller's
+//! runtime may block, stop being polled, or shut down.
+//!
+//! The request is polled with a waker of our own, which polls it again and handles the reply, so that
+//! no task is needed. A task would wake a second worker thread, which costs the caller's next call a good
+//! part of a round trip. A task is spawned only if the request is still pending after the wake-up, or if
+//! the reply must be logged.
 
 use std::mem;
 use std::sync::Arc;
@@ -76,8 +79,9 @@ pub(crate) fn in_background(client: &Arc<ClientState>, mut release: Release) {
             // The waker owns the request, which holds the waker. This reference cycle keeps both alive
             // until the reply arrives or the connection ends. Such cycles cannot pile up without limit:
             // replies on a channel come in order, so while this one is missing, no later acquire on the
-            // channel is granted. Only holds that exist already, and acquires that their callers give
-            // up, can add further releases, and a connection that stays silent is closed.
+            // channel is granted. Further releases can then come only from locks that are already held,
+            // and from cancelled calls. A connection that stays silent for `response_timeout` is closed,
+            // which frees all its cycles.
             waker.set(move || sent.take_reply(request, &home));
         }
     }

@@ -1,9 +1,9 @@
 //! The release of a dropped lock is sent before the drop returns, since the program may end next.
 //!
-//! A child drops its locks and immediately freezes all its threads, so any work that it left to
-//! another thread or task never runs. A real exit would also reset the connection. If Redis is just
-//! about to reply on it, Redis then discards the releases that it has not read yet. No client can
-//! prevent that without waiting for the replies, and the manual says so.
+//! A child process drops its locks and immediately freezes all its threads, so any work that it left
+//! to another thread or task never runs. It freezes instead of exiting, because an exit resets the
+//! connection. On a busy machine, Redis may then discard releases that were sent in time but that it
+//! has not read yet (see `shutdown.md`).
 
 use std::process::exit;
 
@@ -29,8 +29,9 @@ fn child() {
     let client = patient(orders.text("url")).lease(LONG).build().unwrap();
     let keys: Vec<_> =
         (0..LOCKS).map(|number| format!("{}:{number}", orders.text("key"))).collect();
-    // No worker threads: one of them could send a release that was wrongly left to it. And a drop does
-    // leave its release to a worker that a busy machine has suspended while it was using the connection.
+    // No worker threads, for two reasons. A worker could send a release that the drop should have sent,
+    // which would hide that fault. And if the machine suspends a worker while it uses the connection,
+    // the drop rightly leaves the release to that worker, which would fail the test.
     let runtime = Builder::new_current_thread().enable_all().build().unwrap();
     match orders.text("way").as_str() {
         "guards are dropped" => runtime.block_on(async {

@@ -65,6 +65,7 @@ pub(super) struct Waiter {
     pub(super) since: Timestamp,
     /// When its `wait` ends.
     pub(super) until: Timestamp,
+    /// The time that it still needs once the lock is offered to it.
     pub(super) need: Need,
     /// How many were ahead of it when it joined.
     pub(super) ahead: u32,
@@ -315,10 +316,10 @@ impl Hash for WaiterQueue {
     }
 }
 
-// The model explores states with the same hash only once, so the hash leaves out what cannot affect
-// later steps: `ahead`, and which waker is stored. It also leaves out `since`, which affects later
-// steps only if the waiter has a `need`. The model fixes such a waiter's `wait`, so two states that
-// agree in `until` also agree in `since`.
+// For the model checker in `protocol/model/`, which explores states with the same hash only once. The
+// hash leaves out what cannot affect later steps: `ahead`, and which waker is stored. `since` affects
+// them only if the waiter has a `need`. Such a caller has the same `wait` in every state of the model,
+// and `until` is `since + wait`, so hashing `until` covers `since`.
 impl Hash for Waiter {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         (self.ticket, self.kind, self.lease, self.until, self.need).hash(hasher);
