@@ -54,6 +54,7 @@ pub(crate) enum Limit {
     Wait,
 }
 
+#[cfg(any(feature = "axum", feature = "tonic"))]
 impl Circumstances {
     /// The circumstances of an error that a handler returns, from a lock that it took itself.
     pub(crate) const IN_HANDLER: Self =
