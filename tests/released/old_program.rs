@@ -101,6 +101,8 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-const RELEASES: [&str; 8] =
-    ["042f75a", "f21f01e", "a3dbe91", "a067422", "a0ffda52", "6f2704a8", "a040be85", LAST];
-pub(crate) const LAST: &str = "53ee40a6";
+const RELEASES: [&str; 9] = [
+    "042f75a", "f21f01e", "a3dbe91", "a067422", "a0ffda52", "6f2704a8", "a040be85", "53ee40a6",
+    LAST,
+];
+pub(crate) const LAST: &str = "3e2caa91";
