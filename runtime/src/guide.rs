@@ -96,7 +96,7 @@ pub mod errors {}
 #[doc = include_str!("../docs/etcd.md")]
 pub mod etcd {}
 
-/// One lock for Rust and Java services: [`LockFormat`](crate::LockFormat).
+/// One lock for Rust and Java services: [`LockFormat`](crate::settings::LockFormat).
 ///
 #[cfg(feature = "redis")]
 #[doc = include_str!("links.md")]
@@ -152,7 +152,7 @@ pub mod guarantees {}
 #[doc = include_str!("../docs/how-it-is-tested.md")]
 pub mod how_it_is_tested {}
 
-/// Running a job once at each tick, across all instances: [`Job`](crate::Job).
+/// Running a job once at each tick, across all instances: [`Job`](crate::jobs::Job).
 ///
 #[doc = include_str!("links.md")]
 #[cfg_attr(any(not(doctest), feature = "cron"), doc = include_str!("../docs/jobs.md"))]
@@ -165,14 +165,14 @@ pub mod jobs {}
 #[doc = include_str!("../docs/keys.md")]
 pub mod keys {}
 
-/// Read-write locks, semaphores and rate limits: [`shared`](crate::LockOptions::shared) and
-/// [`max_holders`](crate::LockOptions::max_holders).
+/// Read-write locks, semaphores and rate limits: [`shared`](crate::settings::LockOptions::shared)
+/// and [`max_holders`](crate::settings::LockOptions::max_holders).
 ///
 #[doc = include_str!("links.md")]
 #[doc = include_str!("../docs/kinds.md")]
 pub mod kinds {}
 
-/// Leader election: [`Leader`](crate::Leader).
+/// Leader election: [`Leader`](crate::jobs::Leader).
 ///
 #[doc = include_str!("links.md")]
 #[cfg_attr(any(not(doctest), feature = "cron"), doc = include_str!("../docs/leader.md"))]
@@ -191,7 +191,7 @@ pub mod metrics {}
 pub mod mysql {}
 
 /// Calling locked code from locked code, and spawning tasks there:
-/// [`LockScope`](crate::LockScope).
+/// [`LockScope`](crate::tasks::LockScope).
 ///
 #[doc = include_str!("links.md")]
 #[doc = include_str!("../docs/nesting.md")]
@@ -205,8 +205,8 @@ pub mod nesting {}
 #[doc = include_str!("../docs/operating.md")]
 pub mod operating {}
 
-/// Every setting, its default, and where to set it: [`LockOptions`](crate::LockOptions) and
-/// [`LockClientBuilder`](crate::LockClientBuilder).
+/// Every setting, its default, and where to set it: [`LockOptions`](crate::settings::LockOptions)
+/// and [`LockClientBuilder`](crate::settings::LockClientBuilder).
 ///
 #[doc = include_str!("links.md")]
 #[cfg_attr(any(not(doctest), feature = "serde"), doc = include_str!("../docs/options.md"))]
@@ -295,8 +295,8 @@ pub mod stock {}
 #[doc = include_str!("../docs/stores.md")]
 pub mod stores {}
 
-/// Testing your code: [`MemoryStore`](crate::MemoryStore), [races](crate::testing::race_rounds) and
-/// simulated failures.
+/// Testing your code: [`MemoryStore`](crate::testing::MemoryStore),
+/// [races](crate::testing::race_rounds) and simulated failures.
 ///
 #[doc = include_str!("links.md")]
 #[doc = include_str!("../docs/testing.md")]

@@ -5,10 +5,9 @@ use std::time::Duration;
 use axum::Router;
 use axum::routing::post;
 use distlock::layer::LockLayer;
-use distlock::{
-    LockClient, LockClientBuilder, LockError, LockErrorKind, LockKey, MemoryStore, Release,
-    distributed_lock, lock_template,
-};
+use distlock::settings::{LockClientBuilder, Release};
+use distlock::testing::MemoryStore;
+use distlock::{LockClient, LockError, LockErrorKind, LockKey, distributed_lock, lock_template};
 use testkit::http;
 use tokio::time::{Instant, sleep};
 use tower::ServiceExt;

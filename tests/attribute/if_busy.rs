@@ -4,7 +4,8 @@ use std::future::pending;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use distlock::{LockClient, LockError, LockErrorKind, LockKey, MemoryStore, distributed_lock};
+use distlock::testing::MemoryStore;
+use distlock::{LockClient, LockError, LockErrorKind, LockKey, distributed_lock};
 use tokio::time::sleep;
 
 use super::with_default;
@@ -14,7 +15,7 @@ async fn mail(org: &str) -> Result<bool, LockError> {
     Ok(true)
 }
 
-fn hold(locks: &LockClient, key: &'static str) -> distlock::BlockingGuard {
+fn hold(locks: &LockClient, key: &'static str) -> distlock::blocking::BlockingGuard {
     locks.blocking().lock(LockKey::literal(key)).acquire().unwrap()
 }
 

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use distlock::{
-    LockClient, LockError, LockErrorKind, LockOptions, MemoryStore, distributed_lock, lock_template,
-};
+use distlock::settings::LockOptions;
+use distlock::testing::MemoryStore;
+use distlock::{LockClient, LockError, LockErrorKind, distributed_lock, lock_template};
 
 use super::held;
 

@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use distlock::{HeldLock, LockClient, LockError, LockErrorKind, MemoryStore, distributed_lock};
+use distlock::testing::MemoryStore;
+use distlock::{HeldLock, LockClient, LockError, LockErrorKind, distributed_lock};
 use tokio::time::sleep;
 
 use super::client_without_server;

@@ -5,7 +5,8 @@
 
 use std::sync::{Arc, Mutex};
 
-use distlock::{LockClient, LockError, LockKey, MemoryStore, distributed_lock};
+use distlock::testing::MemoryStore;
+use distlock::{LockClient, LockError, LockKey, distributed_lock};
 
 use super::held;
 

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use distlock::settings::LockOptions;
 use distlock::{
-    LockClient, LockError, LockErrorKind, LockGuard, LockKey, LockOptions, distributed_lock,
-    lock_template,
+    LockClient, LockError, LockErrorKind, LockGuard, LockKey, distributed_lock, lock_template,
 };
 
 use tokio::task::JoinSet;

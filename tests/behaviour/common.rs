@@ -12,7 +12,8 @@ use std::task::Poll;
 use std::thread;
 use std::time::Duration;
 
-use distlock::{HeldLock, LockClient, LockClientBuilder, LockError, LockKey, LockRequest};
+use distlock::settings::LockClientBuilder;
+use distlock::{HeldLock, LockClient, LockError, LockKey, LockRequest};
 use redis::AsyncCommands;
 use testkit::{RedisServer, Store, eventually, unique_key};
 use tokio::runtime::Builder;

@@ -5,7 +5,8 @@ use std::time::Duration;
 use axum::Router;
 use axum::routing::post as on_post;
 use distlock::layer::{FinishLayer, Hold, LockLayer};
-use distlock::{LockClient, LockKey, OnLost};
+use distlock::settings::OnLost;
+use distlock::{LockClient, LockKey};
 use http::StatusCode;
 use testkit::{Store, eventually, on_basic_stores, unique_key};
 

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::response::IntoResponse;
-use distlock::{LockClient, LockClientBuilder, LockGuard, LockKey};
+use distlock::settings::LockClientBuilder;
+use distlock::{LockClient, LockGuard, LockKey};
 use http::Request;
 use http_body_util::BodyExt;
 pub(crate) use testkit::http::{Answer, get, post, request};

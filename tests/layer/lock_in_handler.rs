@@ -7,7 +7,8 @@ use axum::Router;
 use axum::extract::Request;
 use axum::routing::post as on_post;
 use distlock::layer::LockLayer;
-use distlock::{HeldLock, LockClient, LockError, LockErrorKind, LockKey, OnLost, distributed_lock};
+use distlock::settings::OnLost;
+use distlock::{HeldLock, LockClient, LockError, LockErrorKind, LockKey, distributed_lock};
 use http::{Extensions, StatusCode};
 use testkit::{RedisServer, on_basic_stores, unique_key};
 

@@ -6,7 +6,8 @@ use axum::Router;
 use axum::body::Body;
 use axum::routing::post as on_post;
 use distlock::layer::LockLayer;
-use distlock::{HeldLock, LockClient, LockErrorKind, LockOptions};
+use distlock::settings::LockOptions;
+use distlock::{HeldLock, LockClient, LockErrorKind};
 use http::{Request, Response, StatusCode};
 use testkit::{RedisServer, Store, on_basic_stores, unique_key};
 

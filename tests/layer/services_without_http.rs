@@ -4,7 +4,8 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use distlock::layer::LockCallsLayer;
-use distlock::{LockClient, LockError, LockErrorKind, LockKey, LockOptions, lock_key};
+use distlock::settings::LockOptions;
+use distlock::{LockClient, LockError, LockErrorKind, LockKey, lock_key};
 use testkit::{eventually, on_basic_stores, unique_key};
 use tower::{Layer, ServiceExt, service_fn};
 

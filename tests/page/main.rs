@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use axum::Router;
+use distlock::LockClient;
 use distlock::page::LocksPage;
-use distlock::{LockClient, LockClientBuilder};
+use distlock::settings::LockClientBuilder;
 
 mod browser;
 mod diagnosis;

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::body::Body;
-use distlock::{LockClient, LockKey, MemoryStore};
+use distlock::testing::MemoryStore;
+use distlock::{LockClient, LockKey};
 use http::{Request, Response, StatusCode};
 use http_body_util::BodyExt;
 use serde_json::Value;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use distlock::LockClientBuilder;
+use distlock::settings::LockClientBuilder;
 use testkit::{Cluster, RedisServer, SentinelOptions, SentinelSetup, patient};
 
 use super::program::{self, Program};

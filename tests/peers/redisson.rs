@@ -2,7 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use distlock::{LockClient, LockErrorKind, LockFormat, LockKey};
+use distlock::settings::LockFormat;
+use distlock::{LockClient, LockErrorKind, LockKey};
 use testkit::{Orders, Process, eventually, patient};
 use tokio::time::sleep;
 

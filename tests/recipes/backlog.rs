@@ -3,7 +3,8 @@
 use std::cell::RefCell;
 use std::time::Duration;
 
-use distlock::{LockClient, MemoryStore};
+use distlock::LockClient;
+use distlock::testing::MemoryStore;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 

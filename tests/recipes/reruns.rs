@@ -5,7 +5,8 @@ use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
-use distlock::{LockClient, LockErrorKind, LockKey, MemoryStore, distributed_lock};
+use distlock::testing::MemoryStore;
+use distlock::{LockClient, LockErrorKind, LockKey, distributed_lock};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use testkit::{RedisServer, patient};

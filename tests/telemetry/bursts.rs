@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use distlock::{LockClient, LockErrorKind, LockKey, MemoryStore};
+use distlock::testing::MemoryStore;
+use distlock::{LockClient, LockErrorKind, LockKey};
 use testkit::{Proxy, RedisServer, eventually, unique_key};
 
 use crate::log::{about, warnings};

@@ -5,7 +5,9 @@ use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::time::Duration;
 
-use distlock::{LockClient, LockKey, LockRequest, MemoryStore, finish, lock_key};
+use distlock::tasks::finish;
+use distlock::testing::MemoryStore;
+use distlock::{LockClient, LockKey, LockRequest, lock_key};
 use futures_util::FutureExt;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};

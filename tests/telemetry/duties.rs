@@ -4,7 +4,8 @@ use std::future::pending;
 use std::time::{Duration, UNIX_EPOCH};
 
 use distlock::jobs::{Job, Tick, TickOutcome};
-use distlock::{LockClient, LockKey, MemoryStore};
+use distlock::testing::MemoryStore;
+use distlock::{LockClient, LockKey};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use testkit::{Proxy, RedisServer, StoreServer, eventually, patient};
 use tokio::time::{Instant, Sleep, sleep};

@@ -7,7 +7,8 @@ use std::time::Duration;
 use axum::Router;
 use axum::routing::post;
 use distlock::layer::{LockCallsLayer, LockLayer};
-use distlock::{LockClient, LockError, LockKey, MemoryStore, distributed_lock, lock_key};
+use distlock::testing::MemoryStore;
+use distlock::{LockClient, LockError, LockKey, distributed_lock, lock_key};
 use testkit::{RedisServer, eventually, http, patient};
 use tower::{Layer, ServiceExt, service_fn};
 

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use distlock::{LockClient, LockRequest, MemoryStore, lock_key};
+use distlock::testing::MemoryStore;
+use distlock::{LockClient, LockRequest, lock_key};
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 

@@ -6,7 +6,8 @@ use std::sync::{Arc, Condvar, Mutex, mpsc};
 use std::thread::{self, ThreadId};
 use std::time::Duration;
 
-use distlock::{Credentials, LockClient, LockGuard, Release, lock_key};
+use distlock::settings::{Credentials, Release};
+use distlock::{LockClient, LockGuard, lock_key};
 use futures_util::FutureExt;
 use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
 use testkit::{RedisServer, StoreServer, eventually, patient};

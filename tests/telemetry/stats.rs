@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use distlock::{LockClient, LockKey, MemoryStore, lock_key};
+use distlock::testing::MemoryStore;
+use distlock::{LockClient, LockKey, lock_key};
 use tokio::time::{sleep, timeout};
 
 #[tokio::test(start_paused = true)]

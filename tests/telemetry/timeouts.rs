@@ -4,7 +4,8 @@ use std::future::pending;
 use std::time::Duration;
 
 use distlock::survey::{LockReport, LockState};
-use distlock::{LockClient, LockRequest, MemoryStore, lock_key};
+use distlock::testing::MemoryStore;
+use distlock::{LockClient, LockRequest, lock_key};
 use metrics_exporter_prometheus::PrometheusBuilder;
 use testkit::eventually;
 use tokio::time::sleep;

@@ -5,7 +5,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use distlock::{LockClient, LockRequest, MemoryStore, Release, lock_key};
+use distlock::settings::Release;
+use distlock::testing::MemoryStore;
+use distlock::{LockClient, LockRequest, lock_key};
 use futures_util::FutureExt;
 use testkit::{StoreServer, patient};
 use tokio::time::{sleep, timeout};
@@ -173,7 +175,7 @@ async fn work_that_has_moved_to_a_task_ends_though_its_span_cannot_be_entered() 
     }
     let _subscribed = set_default(registry().with(EntersOnce::default()));
     let locks = LockClient::in_memory();
-    let call = distlock::finish(sale(&locks).run(|_| sleep(MOMENT)));
+    let call = distlock::tasks::finish(sale(&locks).run(|_| sleep(MOMENT)));
 
     assert!(info_span!("order").in_scope(|| call.now_or_never()).is_none());
 

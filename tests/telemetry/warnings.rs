@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use distlock::{LockClient, LockError, LockKey, Release, distributed_lock, lock_template};
+use distlock::settings::Release;
+use distlock::{LockClient, LockError, LockKey, distributed_lock, lock_template};
 use testkit::{Imitation, RedisServer, eventually, unique_key};
 
 use crate::log::{about, warnings};

@@ -54,8 +54,8 @@ impl LockGuard {
     }
 
     /// Releases the lock and waits for the store's reply. Without a reply, the release is retried
-    /// in the background. With [`Release::Background`](crate::Release::Background), returns without
-    /// waiting.
+    /// in the background. With [`Release::Background`](crate::settings::Release::Background),
+    /// returns without waiting.
     ///
     /// # Cancel safety
     ///
@@ -71,7 +71,7 @@ impl LockGuard {
 
     /// Runs `future` inside this lock, in addition to the locks of the code that polls it, so nested
     /// calls on the key re-enter. If the lock is lost, the future is dropped, unless it has begun
-    /// and the lock was acquired with [`OnLost::Signal`](crate::OnLost::Signal).
+    /// and the lock was acquired with [`OnLost::Signal`](crate::settings::OnLost::Signal).
     ///
     /// # Cancel safety
     ///

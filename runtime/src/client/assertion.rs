@@ -13,9 +13,9 @@ impl LockClient {
     ///
     /// Only the call chain counts: a function with the attribute, the closure of
     /// [`run`](crate::LockRequest::run), or code run through
-    /// [`LockGuard::scope`](crate::LockGuard::scope) or [`LockScope`](crate::LockScope). A lock
-    /// that another task holds does not count, nor does merely owning a guard. The store is not
-    /// contacted.
+    /// [`LockGuard::scope`](crate::LockGuard::scope) or [`LockScope`](crate::tasks::LockScope). A
+    /// lock that another task holds does not count, nor does merely owning a guard. The store is
+    /// not contacted.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {

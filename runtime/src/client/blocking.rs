@@ -156,8 +156,8 @@ pub struct BlockingGuard {
 
 impl BlockingGuard {
     /// Releases the lock and waits for the store's reply. Without a reply, the release is retried
-    /// in the background. With [`Release::Background`](crate::Release::Background), returns without
-    /// waiting.
+    /// in the background. With [`Release::Background`](crate::settings::Release::Background),
+    /// returns without waiting.
     ///
     /// # Errors
     ///

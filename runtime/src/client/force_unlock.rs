@@ -51,7 +51,7 @@ impl ForcedUnlock {
     /// The rest of the former holder's lease when the call returned: the longest that it can take
     /// to notice the loss. If its client has renewed a lock before, it was notified before the call
     /// returned, and its locked function was cancelled. Code that cannot be cancelled (under a
-    /// guard, not async, or with [`OnLost::Signal`](crate::OnLost::Signal)) keeps running
+    /// guard, not async, or with [`OnLost::Signal`](crate::settings::OnLost::Signal)) keeps running
     /// regardless.
     #[must_use]
     pub fn may_run_for(&self) -> Duration {
@@ -66,8 +66,8 @@ impl LockClient {
     ///
     /// **The former holder's work may overlap with the next holder's**; the result says how long it
     /// can take to notice the loss. To limit that risk, the former holder is notified first, and
-    /// has the [`claim_lease`](crate::LockClientBuilder::claim_lease) of this client (half a second
-    /// by default) to stop.
+    /// has the [`claim_lease`](crate::settings::LockClientBuilder::claim_lease) of this client
+    /// (half a second by default) to stop.
     ///
     /// # Cancel safety
     ///
@@ -78,7 +78,7 @@ impl LockClient {
     ///
     /// - `InvalidKey`, or `ForeignValue` for a value that is not a lock, which is left untouched.
     /// - `Config`: the store does not support this (a quorum, or locks in files), or the client is
-    ///   [read-only](crate::LockClientBuilder::read_only).
+    ///   [read-only](crate::settings::LockClientBuilder::read_only).
     /// - `Backend`: the store did not reply within the default `wait`, or rejected the request.
     ///
     /// # Examples

@@ -12,8 +12,8 @@ use crate::util::instance::instance_of;
 /// process share one.
 ///
 /// Its text is `<instance>/<id>`, where the instance is `<host>:<process id>` unless the client
-/// [has another name](crate::LockClientBuilder::instance). For another program's lock, it is the
-/// value that the program stored.
+/// [has another name](crate::settings::LockClientBuilder::instance). For another program's lock, it
+/// is the value that the program stored.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct LockOwner(Arc<str>);
 

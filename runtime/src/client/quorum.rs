@@ -6,8 +6,8 @@ use super::store::Store;
 use crate::backend::memory::MemoryStore;
 use crate::backend::toolkit::url::StoreUrl;
 
-/// One of the independent stores of a [quorum](crate::LockClientBuilder::quorum): a URL, a
-/// [`MemoryStore`], or a client of the crate `redis`.
+/// One of the independent stores of a [quorum](crate::settings::LockClientBuilder::quorum): a URL,
+/// a [`MemoryStore`], or a client of the crate `redis`.
 ///
 /// ```
 /// use distlock::LockClient;

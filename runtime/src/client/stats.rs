@@ -18,7 +18,7 @@ pub struct ClientStats {
 /// Statistics for all locks with one name: their current state, and totals since the client was
 /// created.
 ///
-/// The name is the key's template or what [`name`](crate::LockOptions::name) sets, as in
+/// The name is the key's template or what [`name`](crate::settings::LockOptions::name) sets, as in
 /// [metrics](crate::guide::metrics). Beyond 1000 names, further ones count together as `unnamed`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -39,7 +39,7 @@ pub struct LockStats {
     pub failed: u64,
     /// How many locks were lost before their work finished.
     pub lost: u64,
-    /// How many locked functions were cancelled by their callers. [`finish`](crate::finish)
+    /// How many locked functions were cancelled by their callers. [`finish`](crate::tasks::finish)
     /// prevents that.
     pub dropped_bodies: u64,
     /// How many renewals the store confirmed.

@@ -12,8 +12,8 @@ use crate::client::LockRequest;
 use crate::error::LockError;
 use crate::options::{OnLost, Release};
 
-/// What the work of a [`Leader`](crate::Leader) or a [`Job`](crate::Job) may return: nothing, or a
-/// `Result` whose error is logged.
+/// What the work of a [`Leader`](crate::jobs::Leader) or a [`Job`](crate::jobs::Job) may return:
+/// nothing, or a `Result` whose error is logged.
 #[diagnostic::on_unimplemented(
     message = "the work of a leader or a job cannot return `{Self}`",
     note = "return `()`, or a `Result` whose error implements `Display`"

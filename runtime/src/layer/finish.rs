@@ -37,7 +37,7 @@ use crate::scope::finish::{Finish, finish};
 /// reports a normal end. The request's body must be that of tonic or axum, as it is in `named_layer`.
 ///
 /// [The guide](crate::guide::routes#clients-that-hang-up) says what is not covered. For code
-/// without tower there is [`finish`](crate::finish).
+/// without tower there is [`finish`](crate::tasks::finish).
 ///
 /// ```
 /// use distlock::LockClient;

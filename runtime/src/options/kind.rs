@@ -8,9 +8,9 @@ use crate::util::instance::limit_of;
 pub enum LockKind {
     /// A single holder.
     Exclusive,
-    /// At most this many holders: see [`max_holders`](crate::LockOptions::max_holders).
+    /// At most this many holders: see [`max_holders`](crate::settings::LockOptions::max_holders).
     Limited(u32),
-    /// Any number of holders: see [`shared`](crate::LockOptions::shared).
+    /// Any number of holders: see [`shared`](crate::settings::LockOptions::shared).
     Shared,
 }
 

@@ -1,5 +1,5 @@
-//! Lets [`finish`](crate::finish) detect that a locked function began while it polled its inner future.
-//! From then on, that future must run to its end even if its caller drops it.
+//! Lets [`finish`](crate::tasks::finish) detect that a locked function began while it polled its
+//! inner future. From then on, that future must run to its end even if its caller drops it.
 
 use std::cell::Cell;
 

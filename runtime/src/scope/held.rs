@@ -97,8 +97,8 @@ impl HeldLock {
     /// down](crate::LockClient::shutdown), or the lock [is lost](Self::lost). In a shut-down the lock
     /// stays valid until the work has ended, or the deadline has passed.
     ///
-    /// For a [leader's](crate::Leader::run) lock, it also completes when the leader's work has failed or
-    /// panicked, so that the tasks which that work has spawned can end.
+    /// For a [leader's](crate::jobs::Leader::run) lock, it also completes when the leader's work
+    /// has failed or panicked, so that the tasks which that work has spawned can end.
     ///
     /// # Cancel safety
     ///
@@ -154,8 +154,9 @@ impl HeldLock {
         Ok(())
     }
 
-    /// Cancels [`min_hold`](crate::LockOptions::min_hold), so that the lock is free as soon as the
-    /// locked function ends. Call it if the work has failed, and another process should retry it.
+    /// Cancels [`min_hold`](crate::settings::LockOptions::min_hold), so that the lock is free as
+    /// soon as the locked function ends. Call it if the work has failed, and another process should
+    /// retry it.
     ///
     /// It has no effect once the locked function has ended. In a nested call, it applies to the
     /// whole hold.
@@ -183,9 +184,9 @@ impl HeldLock {
     }
 
     /// The fencing token of this hold, which nested calls share. The first call requests it from
-    /// the store, unless the lock was taken with [`fencing`](crate::LockOptions::fencing). With
-    /// several keys, it is the token of [`key`](Self::key);
-    /// [`fencing_token_of`](Self::fencing_token_of) gives that of each.
+    /// the store, unless the lock was taken with
+    /// [`fencing`](crate::settings::LockOptions::fencing). With several keys, it is the token of
+    /// [`key`](Self::key); [`fencing_token_of`](Self::fencing_token_of) gives that of each.
     ///
     /// # Cancel safety
     ///

@@ -115,7 +115,9 @@ impl Monitor {
     /// Removes a holder from the view after a [forced unlock](LockClient::force_unlock).
     ///
     /// ```
-    /// # use distlock::{LockClient, LockError, LockHolder, survey::Monitor};
+    /// # use distlock::inspect::LockHolder;
+    /// # use distlock::survey::Monitor;
+    /// # use distlock::{LockClient, LockError};
     /// async fn free(locks: &LockClient, monitor: &Monitor, holder: &LockHolder) -> Result<(), LockError> {
     ///     locks.force_unlock(holder).await?;
     ///     monitor.forget(holder);

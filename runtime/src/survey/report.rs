@@ -27,7 +27,7 @@ pub enum LockState {
     /// `detached`: it waits for a process to [attach](crate::LockClient::attach).
     Detached,
     /// `resting`: it was released, and the key stays for its
-    /// [`min_hold`](crate::LockOptions::min_hold).
+    /// [`min_hold`](crate::settings::LockOptions::min_hold).
     Resting,
     /// `foreign`: another program wrote the value. It may be data, or the lock of another library.
     Foreign,
@@ -66,7 +66,8 @@ pub struct LockReport {
     pub callers: Count,
     /// How long callers have kept timing out behind a current holder, less than a minute apart.
     pub timing_out_for: Option<Duration>,
-    /// The entries of the store's queue: see [`LockStatus::waiting`](crate::LockStatus::waiting).
+    /// The entries of the store's queue: see
+    /// [`LockStatus::waiting`](crate::inspect::LockStatus::waiting).
     pub queue: Vec<LockOwner>,
     /// The length of that queue, if it is known.
     pub queue_length: Option<usize>,
@@ -86,7 +87,7 @@ pub struct HolderReport {
     pub usual_hold: Option<Duration>,
     /// Whether it belongs to the client that makes the survey.
     pub is_own: bool,
-    /// Whether the hold is known to be the term of a [leader](crate::Leader).
+    /// Whether the hold is known to be the term of a [leader](crate::jobs::Leader).
     pub is_leader: bool,
     /// False if its state would be `Held` even if it were dead: it cannot be asked, and was not
     /// [watched](super::Survey::observe) for long enough.

@@ -5,7 +5,9 @@ mod shapes;
 
 use std::fmt::Debug;
 
-use distlock::{BlockingClient, LockClient, LockError, LockErrorKind, LockKey, MemoryStore};
+use distlock::blocking::BlockingClient;
+use distlock::testing::MemoryStore;
+use distlock::{LockClient, LockError, LockErrorKind, LockKey};
 
 /// Two clients, and their store so that a test can remove locks.
 struct Shop {

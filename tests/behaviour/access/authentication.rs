@@ -4,7 +4,8 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use distlock::{Credentials, LockClient, LockClientBuilder};
+use distlock::LockClient;
+use distlock::settings::{Credentials, LockClientBuilder};
 use testkit::{
     Etcd, MariadbServer, PostgresServer, Proxy, RedisServer, eventually, free_port, mysql_query,
     patient, postgres_query,

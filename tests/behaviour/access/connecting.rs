@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use distlock::{Credentials, LockClient, LockErrorKind, LockKey};
+use distlock::settings::Credentials;
+use distlock::{LockClient, LockErrorKind, LockKey};
 use futures_util::future::join_all;
 use testkit::{Proxy, RedisServer, eventually, free_port, patient, unique_key};
 use tokio::io::copy_bidirectional;

@@ -4,7 +4,8 @@
 use std::future::pending;
 use std::thread;
 
-use distlock::{LockClient, LockClientBuilder, LockErrorKind, LockGuard};
+use distlock::settings::LockClientBuilder;
+use distlock::{LockClient, LockErrorKind, LockGuard};
 use testkit::{
     Cluster, Plan, Proxy, RedisServer, SentinelSetup, StoreServer, eventually, patient, unique_key,
 };

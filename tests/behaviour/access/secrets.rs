@@ -76,7 +76,7 @@ fn store_without_tls_refuses_certificates() {
 #[test]
 #[cfg_attr(not(feature = "zookeeper"), ignore = "needs --features zookeeper")]
 fn store_without_accounts_refuses_credentials() {
-    let ask = || async { Ok(distlock::Credentials::password("sesame")) };
+    let ask = || async { Ok(distlock::settings::Credentials::password("sesame")) };
     let builder = LockClient::builder().url("zookeeper://h1/locks").credentials(ask);
     let error = builder.build().unwrap_err();
     assert!(error.to_string().contains("write them into the URL"), "{error}");

@@ -5,7 +5,8 @@ use std::fs;
 use axum::body::Body;
 use distlock::layer::LockLayer;
 use distlock::page::LocksPage;
-use distlock::{Credentials, LockClient, LockClientBuilder, LockKey};
+use distlock::settings::{Credentials, LockClientBuilder};
+use distlock::{LockClient, LockKey};
 use futures_util::future::join_all;
 use http_body_util::BodyExt;
 use testkit::{

@@ -4,7 +4,8 @@ use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
 
-use distlock::{LockClient, LockClientBuilder, LockErrorKind};
+use distlock::settings::LockClientBuilder;
+use distlock::{LockClient, LockErrorKind};
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa,
     KeyPair, SigningKey,

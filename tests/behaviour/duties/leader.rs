@@ -4,11 +4,11 @@ use std::future::pending;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use distlock::jobs::{LeaderState, LeaderWatch, Term, WorkOutput};
+use distlock::settings::OnLost;
 use distlock::tasks::LockScope;
-use distlock::{
-    FencingToken, LeaderState, LeaderWatch, LockClient, LockError, LockErrorKind, LockKey,
-    MemoryStore, OnLost, Term, WorkOutput, lock_template,
-};
+use distlock::testing::MemoryStore;
+use distlock::{FencingToken, LockClient, LockError, LockErrorKind, LockKey, lock_template};
 use testkit::{
     Proxy, RedisServer, Store, StoreServer, eventually, on_every_store, patient, unique_key,
 };

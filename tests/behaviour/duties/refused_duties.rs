@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use distlock::{LeaderState, LockClient, LockError, LockKey, TickOutcome};
+use distlock::jobs::{LeaderState, TickOutcome};
+use distlock::{LockClient, LockError, LockKey};
 use testkit::{RedisServer, eventually, patient};
 use tokio::task::JoinHandle;
 use tokio::time::{self, Instant};

@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use distlock::{Job, LockClient, LockError, LockErrorKind, LockKey, Tick, TickOutcome};
+use distlock::jobs::{Job, Tick, TickOutcome};
+use distlock::{LockClient, LockError, LockErrorKind, LockKey};
 use testkit::{
     Proxy, RedisServer, Store, acquire_command, eventually, on_every_store, patient, scripts,
     unique_key,

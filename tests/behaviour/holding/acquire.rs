@@ -230,6 +230,6 @@ async fn future_that_is_polled_after_its_end_panics() {
     assert_panics(client.on("free").run(|_| async {})).await;
     assert_panics(client.on("held").run(|_| async {})).await;
     assert_panics(guard.scope(async {})).await;
-    assert_panics(distlock::LockScope::current().instrument(async {})).await;
-    assert_panics(distlock::finish(async {})).await;
+    assert_panics(distlock::tasks::LockScope::current().instrument(async {})).await;
+    assert_panics(distlock::tasks::finish(async {})).await;
 }

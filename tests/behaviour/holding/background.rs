@@ -3,7 +3,8 @@
 
 use std::sync::Mutex;
 
-use distlock::{HeldLock, LockClient, LockClientBuilder, LockErrorKind, LockRequest, Release};
+use distlock::settings::{LockClientBuilder, Release};
+use distlock::{HeldLock, LockClient, LockErrorKind, LockRequest};
 use testkit::{Proxy, RedisServer, Store, eventually, on_every_store, unique_key};
 use tokio::runtime::{Builder, Handle};
 use tokio::time::Instant;

@@ -8,7 +8,10 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use distlock::{LockClient, LockErrorKind, LockKey, LockRequest, MemoryStore, OnLost, finish};
+use distlock::settings::OnLost;
+use distlock::tasks::finish;
+use distlock::testing::MemoryStore;
+use distlock::{LockClient, LockErrorKind, LockKey, LockRequest};
 use futures_util::FutureExt;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::time::{sleep, timeout};

@@ -5,7 +5,9 @@ use std::future::poll_fn;
 use std::task::Poll;
 use std::time::Duration;
 
-use distlock::{DetachedLock, LockClient, LockErrorKind, LockOptions, LockScope};
+use distlock::settings::LockOptions;
+use distlock::tasks::{DetachedLock, LockScope};
+use distlock::{LockClient, LockErrorKind};
 use testkit::{
     Proxy, RedisServer, Store, acquire_command, eventually, on_every_store, patient, scripts,
     unique_key,

@@ -15,10 +15,10 @@ use axum::Router;
 use axum::body::Body;
 use axum::routing::post;
 use distlock::layer::{FinishLayer, Hold, LockCallsLayer, LockLayer};
-use distlock::{
-    LockClient, LockError, LockErrorKind, LockKey, LockOptions, LockRequest, LockScope,
-    MemoryStore, OnLost, distributed_lock,
-};
+use distlock::settings::{LockOptions, OnLost};
+use distlock::tasks::LockScope;
+use distlock::testing::MemoryStore;
+use distlock::{LockClient, LockError, LockErrorKind, LockKey, LockRequest, distributed_lock};
 use http::{Request, StatusCode};
 use tower::{Layer, ServiceExt, service_fn};
 use tracing::Subscriber;

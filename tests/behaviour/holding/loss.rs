@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use distlock::{LockClient, LockError, LockErrorKind, LockKey, OnLost};
+use distlock::settings::OnLost;
+use distlock::{LockClient, LockError, LockErrorKind, LockKey};
 use testkit::{Store, eventually, on_every_store, unique_key};
 use tokio::time::Instant;
 

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use distlock::{LockErrorKind, LockOptions, Release};
+use distlock::LockErrorKind;
+use distlock::settings::{LockOptions, Release};
 use testkit::{
     Data, Proxy, RedisServer, Store, acquire_command, eventually, on_every_store, patient, scripts,
     unique_key,

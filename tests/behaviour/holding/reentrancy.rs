@@ -22,7 +22,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use distlock::{LockClient, LockError, LockErrorKind, LockScope};
+use distlock::tasks::LockScope;
+use distlock::{LockClient, LockError, LockErrorKind};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use testkit::{Store, eventually, on_basic_stores, on_every_store, unique_key};
@@ -423,8 +424,13 @@ async fn nested_call_leaves_the_lease_of_the_outer_one_alone(store: Store) {
 
 async fn nested_call_after_the_loss_does_not_enter(store: Store) {
     let (key, client) = (unique_key("nested-lost"), store.client());
-    let guard =
-        client.on(&key).lease(ms(2_000)).on_lost(distlock::OnLost::Signal).acquire().await.unwrap();
+    let guard = client
+        .on(&key)
+        .lease(ms(2_000))
+        .on_lost(distlock::settings::OnLost::Signal)
+        .acquire()
+        .await
+        .unwrap();
 
     let body = async {
         store.remove(&key).await;

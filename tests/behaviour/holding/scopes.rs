@@ -3,7 +3,8 @@
 use std::future::pending;
 use std::sync::mpsc;
 
-use distlock::{LockClient, LockErrorKind, LockScope, finish};
+use distlock::tasks::{LockScope, finish};
+use distlock::{LockClient, LockErrorKind};
 use futures_util::FutureExt;
 use testkit::Store;
 use tokio::time::{sleep, timeout};

@@ -1,6 +1,7 @@
 //! Several keys at once: all or nothing, without dead-lock.
 
-use distlock::{LockClient, LockErrorKind, LockRequest, MemoryStore};
+use distlock::testing::MemoryStore;
+use distlock::{LockClient, LockErrorKind, LockRequest};
 use testkit::{Store, eventually, on_every_store, unique_key};
 use tokio::time::{Instant, sleep};
 

@@ -1,6 +1,7 @@
 //! `LockClient::check` says whether locks work, where a read would always say yes.
 
-use distlock::{LockClient, LockErrorKind, LockKey, MemoryStore};
+use distlock::testing::MemoryStore;
+use distlock::{LockClient, LockErrorKind, LockKey};
 use testkit::{Cluster, Plan, RedisServer, Store, on_every_store, patient};
 use tokio::time::Instant;
 

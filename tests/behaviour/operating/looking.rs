@@ -3,7 +3,10 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use distlock::{LockErrorKind, LockHolder, LockKind, LockOptions, LockScope, OnLost};
+use distlock::LockErrorKind;
+use distlock::inspect::{LockHolder, LockKind};
+use distlock::settings::{LockOptions, OnLost};
+use distlock::tasks::LockScope;
 use testkit::{Store, eventually, on_every_store, unique_key};
 
 use crate::common::{LONG, LockText, SOON, literal, ms, queued, slack};

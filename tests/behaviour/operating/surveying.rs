@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use distlock::settings::LockOptions;
 use distlock::survey::{Count, LockReport, LockState, Order};
-use distlock::{LockClient, LockOptions, MemoryStore, lock_key};
+use distlock::testing::MemoryStore;
+use distlock::{LockClient, lock_key};
 use testkit::{
     Cluster, Proxy, RedisServer, Store, eventually, on_every_store, patient, unique_key,
 };

@@ -5,7 +5,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use distlock::{BlockingClient, BlockingGuard, LockErrorKind, LockKey, LockOptions};
+use distlock::blocking::{BlockingClient, BlockingGuard};
+use distlock::settings::LockOptions;
+use distlock::{LockErrorKind, LockKey};
 use futures_util::FutureExt;
 use testkit::{
     CommandLog, RedisServer, Store, on_every_store_without_a_runtime, patient, unique_key,

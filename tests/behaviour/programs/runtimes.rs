@@ -10,7 +10,8 @@ use std::task::{Context, Poll, Waker};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use distlock::{LockErrorKind, Release};
+use distlock::LockErrorKind;
+use distlock::settings::Release;
 use testkit::{
     Orders, Process, RedisServer, Store, on_every_store_without_a_runtime, patient, unique_key,
 };

@@ -3,7 +3,8 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use distlock::{LockClient, LockErrorKind, OnLost};
+use distlock::settings::OnLost;
+use distlock::{LockClient, LockErrorKind};
 use testkit::{
     Proxy, RedisServer, Store, acquire_command, eventually, on_every_store, patient, unique_key,
 };

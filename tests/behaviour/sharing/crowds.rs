@@ -4,7 +4,8 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use distlock::{LockClient, LockErrorKind, LockOptions, LockRequest};
+use distlock::settings::LockOptions;
+use distlock::{LockClient, LockErrorKind, LockRequest};
 use testkit::{
     CommandLog, Proxy, RedisServer, Store, eventually, on_every_store, patient, unique_key,
 };

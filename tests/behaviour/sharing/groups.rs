@@ -1,6 +1,6 @@
 //! Shared and limited locks in the store: how a group begins and ends, and how large it may be.
 
-use distlock::LockOptions;
+use distlock::settings::LockOptions;
 use futures_util::future::join_all;
 use testkit::{RedisServer, Store, eventually, on_every_store, patient, unique_key};
 use tokio::time::{Instant, timeout};

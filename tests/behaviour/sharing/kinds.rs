@@ -4,7 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use distlock::{LockErrorKind, LockOptions, Release, lock_template};
+use distlock::settings::{LockOptions, Release};
+use distlock::{LockErrorKind, lock_template};
 use futures_util::future::join_all;
 use testkit::{Store, eventually, on_every_store, patient, unique_key};
 use tokio::sync::Barrier;

@@ -6,7 +6,9 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use distlock::{HeldLock, LockClient, LockClientBuilder, LockErrorKind, MemoryStore};
+use distlock::settings::LockClientBuilder;
+use distlock::testing::MemoryStore;
+use distlock::{HeldLock, LockClient, LockErrorKind};
 use redis::AsyncCommands;
 use testkit::{Data, RedisServer, eventually, unique_key};
 use tokio::sync::watch;
@@ -312,9 +314,9 @@ async fn nodes_may_be_of_several_kinds() {
     let memory = MemoryStore::new();
     let client = redis::Client::open(servers[1].url()).unwrap();
     let builder = LockClient::builder().quorum([
-        distlock::QuorumNode::from(servers[0].url()),
-        distlock::QuorumNode::from(client),
-        distlock::QuorumNode::from(memory.clone()),
+        distlock::settings::QuorumNode::from(servers[0].url()),
+        distlock::settings::QuorumNode::from(client),
+        distlock::settings::QuorumNode::from(memory.clone()),
     ]);
     let locks = builder.build().unwrap();
     let guard = locks.on("mixed").acquire().await.unwrap();

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use distlock::{LockClient, LockClientBuilder, LockErrorKind, MemoryStore};
+use distlock::settings::LockClientBuilder;
+use distlock::testing::MemoryStore;
+use distlock::{LockClient, LockErrorKind};
 use redis::AsyncCommands;
 use testkit::{Cluster, Plan, Proxy, RedisServer, SentinelSetup, eventually, patient, unique_key};
 use tokio::sync::oneshot;

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use distlock::{LockClient, LockClientBuilder, LockErrorKind, LockOptions};
+use distlock::settings::{LockClientBuilder, LockOptions};
+use distlock::{LockClient, LockErrorKind};
 use redis::AsyncCommands;
 use testkit::{RedisServer, SentinelOptions, SentinelSetup, eventually, unique_key};
 use tokio::task::spawn_blocking;

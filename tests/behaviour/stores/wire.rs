@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use distlock::{LockClient, LockScope};
+use distlock::LockClient;
+use distlock::tasks::LockScope;
 use futures_util::future::join_all;
 use testkit::{CommandLog, RedisServer, patient, unique_key};
 

@@ -2,7 +2,10 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use distlock::{LockClient, LockError, LockErrorKind, LockOptions, LockScope, MemoryStore};
+use distlock::settings::LockOptions;
+use distlock::tasks::LockScope;
+use distlock::testing::MemoryStore;
+use distlock::{LockClient, LockError, LockErrorKind};
 use testkit::Store;
 use tokio::time::sleep;
 

@@ -124,7 +124,7 @@ async fn wait_that_was_mostly_spent_on_the_store_is_not_busy() {
 
 #[tokio::test(start_paused = true)]
 async fn queue_that_an_outage_has_filled_is_not_busy() {
-    let store = distlock::MemoryStore::new();
+    let store = distlock::testing::MemoryStore::new();
     let client = LockClient::builder().memory_store(store.clone()).max_waiters(1).build().unwrap();
     let _held = client.on("held").acquire().await.unwrap();
     let _waiter = tokio::spawn(client.on("held").wait(LONG).acquire());

@@ -3,7 +3,8 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use distlock::{LockClient, LockClientBuilder, LockError, LockErrorKind, distributed_lock};
+use distlock::settings::LockClientBuilder;
+use distlock::{LockClient, LockError, LockErrorKind, distributed_lock};
 use futures_util::future::join_all;
 use testkit::{Proxy, RedisServer, StoreServer, eventually, patient, scripts, unique_key};
 
@@ -284,7 +285,7 @@ async fn no_body_runs_unlocked_beside_another_client_whose_lease_the_call_does_n
 
 #[tokio::test(start_paused = true)]
 async fn body_runs_unlocked_once_the_lease_of_the_known_holder_may_have_ended() {
-    let store = distlock::MemoryStore::new();
+    let store = distlock::testing::MemoryStore::new();
     let [client, other] =
         [(); 2].map(|()| LockClient::builder().memory_store(store.clone()).build().unwrap());
     let _held = other.on("held").lease(SOON).acquire().await.unwrap();
@@ -304,7 +305,7 @@ async fn no_body_runs_unlocked_beside_the_holder_of_another_of_its_keys() {
     async fn cart(client: &LockClient) -> Result<(), LockError> {
         Ok(())
     }
-    let store = distlock::MemoryStore::new();
+    let store = distlock::testing::MemoryStore::new();
     let client = LockClient::builder().memory_store(store.clone()).build().unwrap();
     let local = client.on("c").lease(LONG).acquire().await.unwrap();
     store.go_down();
@@ -326,7 +327,7 @@ async fn no_body_runs_unlocked_beside_the_holder_of_another_of_its_keys() {
 
 #[tokio::test(start_paused = true)]
 async fn no_body_runs_unlocked_beside_a_local_holder_that_began_during_its_wait() {
-    let store = distlock::MemoryStore::new();
+    let store = distlock::testing::MemoryStore::new();
     let client = LockClient::builder().memory_store(store.clone()).build().unwrap();
     let first = client.on("k").acquire().await.unwrap();
     let second = async {

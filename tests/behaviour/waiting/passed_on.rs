@@ -3,7 +3,8 @@
 use std::future::pending;
 use std::time::Duration;
 
-use distlock::{LockClient, LockErrorKind, LockKey, MemoryStore};
+use distlock::testing::MemoryStore;
+use distlock::{LockClient, LockErrorKind, LockKey};
 use testkit::{Store, on_every_store, unique_key};
 use tokio::time::{Instant, sleep};
 

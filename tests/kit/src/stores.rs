@@ -7,7 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use distlock::{LockClient, LockClientBuilder, LockKey, MemoryStore};
+use distlock::settings::LockClientBuilder;
+use distlock::testing::MemoryStore;
+use distlock::{LockClient, LockKey};
 use redis::AsyncCommands;
 use tokio::runtime::Builder;
 

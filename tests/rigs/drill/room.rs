@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use distlock::LockOptions;
+use distlock::settings::LockOptions;
 
 /// A caller's holder limit: the most bodies that may run at once, including its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

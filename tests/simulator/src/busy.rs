@@ -5,7 +5,8 @@
 
 use std::time::Duration;
 
-use distlock::{LockClient, LockError, LockKey, LockOptions};
+use distlock::settings::LockOptions;
+use distlock::{LockClient, LockError, LockKey};
 
 use crate::judge::Rule;
 use crate::plan::ms;

@@ -7,9 +7,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use distlock::settings::{LockOptions, OnLost, Release};
 use distlock::{
-    HeldLock, LockClient, LockError, LockErrorKind, LockGuard, LockKey, LockOptions, OnLost,
-    Release, distributed_lock,
+    HeldLock, LockClient, LockError, LockErrorKind, LockGuard, LockKey, distributed_lock,
 };
 
 use crate::bodies::{Chain, Local, Turn, expect_in_store};

@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use distlock::{LockKey, LockScope, Term};
+use distlock::LockKey;
+use distlock::jobs::Term;
+use distlock::tasks::LockScope;
 use futures_util::FutureExt;
 use tokio::time::sleep;
 

@@ -2,7 +2,8 @@
 
 use std::rc::Rc;
 
-use distlock::{HeldLock, LockClient, LockError, LockScope};
+use distlock::tasks::LockScope;
+use distlock::{HeldLock, LockClient, LockError};
 use futures_util::FutureExt;
 use futures_util::future::{LocalBoxFuture, join};
 use send_wrapper::SendWrapper;
@@ -54,7 +55,7 @@ pub(crate) fn nest<'a>(
                 let _turns = chain.turns();
                 accepted_work(&call, &client, &held, &chain).await;
             };
-            let work = distlock::finish(SendWrapper::new(sim.counted(process, work)));
+            let work = distlock::tasks::finish(SendWrapper::new(sim.counted(process, work)));
             maybe_drop(work).map(drop).boxed_local()
         }
         7 | 8 => use_spare_guard(process, client, chain).boxed_local(),

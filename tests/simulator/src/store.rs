@@ -5,7 +5,9 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use distlock::{LockClient, LockClientBuilder, MemoryStore};
+use distlock::LockClient;
+use distlock::settings::LockClientBuilder;
+use distlock::testing::MemoryStore;
 use simulated_redis::Server;
 use tokio::sync::mpsc::UnboundedSender;
 

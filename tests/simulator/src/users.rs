@@ -4,8 +4,8 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
-use distlock::tasks::Closing;
-use distlock::{DetachedLock, LockClient, LockError, LockErrorKind, LockGuard, LockKey};
+use distlock::tasks::{Closing, DetachedLock};
+use distlock::{LockClient, LockError, LockErrorKind, LockGuard, LockKey};
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 use tokio::sync::{Notify, watch};

@@ -9,9 +9,11 @@ use std::time::Duration;
 
 use axum::body::Body;
 use distlock::layer::LockLayer;
+use distlock::settings::OnLost;
+use distlock::testing::MemoryStore;
 use distlock::{
-    HeldLock, LockClient, LockError, LockErrorKind, LockKey, LockRequest, MemoryStore, OnLost,
-    distributed_lock, lock_key,
+    HeldLock, LockClient, LockError, LockErrorKind, LockKey, LockRequest, distributed_lock,
+    lock_key,
 };
 use http::{Request, Response};
 use metrics::{Unit, set_default_local_recorder};

@@ -5,7 +5,8 @@ use std::future::pending;
 use std::process::Command;
 use std::time::{Duration, SystemTime};
 
-use distlock::{LockClient, LockGuard, LockKey, LockOptions};
+use distlock::settings::LockOptions;
+use distlock::{LockClient, LockGuard, LockKey};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use testkit::PostgresServer;

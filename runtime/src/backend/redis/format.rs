@@ -3,7 +3,7 @@
 use crate::backend::Capabilities;
 
 /// The format in which locks are stored in Redis, for
-/// [`LockClientBuilder::format`](crate::LockClientBuilder::format).
+/// [`LockClientBuilder::format`](crate::settings::LockClientBuilder::format).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum LockFormat {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use crate::backend::BoxFuture;
 
 /// User and password for a store; see
-/// [`LockClientBuilder::credentials`](crate::LockClientBuilder::credentials).
+/// [`LockClientBuilder::credentials`](crate::settings::LockClientBuilder::credentials).
 #[derive(Clone)]
 pub struct Credentials {
     pub(crate) username: Option<String>,

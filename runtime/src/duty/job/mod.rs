@@ -163,7 +163,7 @@ impl Job {
     }
 
     /// Sets how long an instance that dies or freezes during a run delays the next run. See
-    /// [`LockOptions::lease`](crate::LockOptions::lease).
+    /// [`LockOptions::lease`](crate::settings::LockOptions::lease).
     ///
     /// Defaults to the lease of the key or the client.
     pub fn lease(self, lease: Duration) -> Self {
@@ -171,7 +171,7 @@ impl Job {
     }
 
     /// Limits the duration of a run, so that one that hangs does not block all later ones. See
-    /// [`LockOptions::max_hold`](crate::LockOptions::max_hold).
+    /// [`LockOptions::max_hold`](crate::settings::LockOptions::max_hold).
     ///
     /// Defaults to the `max_hold` of the key or the client. The client's is usually meant for
     /// requests, so a job that inherits it logs a warning.
@@ -187,7 +187,8 @@ impl Job {
         Self { request: self.request.without_max_hold(), ..self }
     }
 
-    /// See [`LockOptions::name`](crate::LockOptions::name). Defaults to the key's template.
+    /// See [`LockOptions::name`](crate::settings::LockOptions::name). Defaults to the key's
+    /// template.
     pub fn name(self, name: impl Into<Cow<'static, str>>) -> Self {
         let name = name.into();
         Self { name: name.clone().into(), request: self.request.name(name), ..self }

@@ -5,8 +5,8 @@ use std::time::SystemTime;
 
 use crate::scope::held::HeldLock;
 
-/// One run of a [`Job`](crate::Job). It derefs to the [`HeldLock`] that keeps other runs out, whose
-/// [`stopping`](HeldLock::stopping) says when a long run should end early.
+/// One run of a [`Job`](crate::jobs::Job). It derefs to the [`HeldLock`] that keeps other runs out,
+/// whose [`stopping`](HeldLock::stopping) says when a long run should end early.
 #[derive(Clone, Debug)]
 pub struct Tick {
     pub(super) held: HeldLock,

@@ -75,14 +75,15 @@ impl LockClient {
 
 impl Leader {
     /// Sets how long a dead or frozen leader delays the next election. See
-    /// [`LockOptions::lease`](crate::LockOptions::lease).
+    /// [`LockOptions::lease`](crate::settings::LockOptions::lease).
     ///
     /// Defaults to the lease of the key or the client.
     pub fn lease(self, lease: Duration) -> Self {
         Self { request: self.request.lease(lease), ..self }
     }
 
-    /// See [`LockOptions::name`](crate::LockOptions::name). Defaults to the key's template.
+    /// See [`LockOptions::name`](crate::settings::LockOptions::name). Defaults to the key's
+    /// template.
     pub fn name(self, name: impl Into<Cow<'static, str>>) -> Self {
         let name = name.into();
         Self { name: name.clone().into(), request: self.request.name(name), ..self }

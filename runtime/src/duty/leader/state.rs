@@ -7,7 +7,7 @@ use tokio::sync::watch;
 use crate::fencing::FencingToken;
 use crate::scope::held::HeldLock;
 
-/// This instance's state in the election of a [`Leader`](crate::Leader).
+/// This instance's state in the election of a [`Leader`](crate::jobs::Leader).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum LeaderState {
@@ -20,16 +20,17 @@ pub enum LeaderState {
     },
     /// This instance leads.
     Leading {
-        /// See [`Term::token`](crate::Term::token).
+        /// See [`Term::token`](crate::jobs::Term::token).
         term: FencingToken,
     },
-    /// [`run`](crate::Leader::run) has returned, or was dropped.
+    /// [`run`](crate::jobs::Leader::run) has returned, or was dropped.
     Stopped,
     /// The store is down, rejects this client, or grants no locks. This instance keeps retrying.
     Unreachable,
 }
 
-/// A view of the [`LeaderState`], from [`Leader::watch`](crate::Leader::watch). Cheap to clone.
+/// A view of the [`LeaderState`], from [`Leader::watch`](crate::jobs::Leader::watch). Cheap to
+/// clone.
 #[derive(Clone, Debug)]
 pub struct LeaderWatch(watch::Receiver<Announced>);
 

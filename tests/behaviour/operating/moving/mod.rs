@@ -3,7 +3,9 @@
 use std::future::pending;
 use std::time::SystemTime;
 
-use distlock::{LeaderState, LockErrorKind, MemoryStore};
+use distlock::LockErrorKind;
+use distlock::jobs::LeaderState;
+use distlock::testing::MemoryStore;
 use testkit::{RedisServer, Store, eventually, on_every_store, patient, unique_key};
 
 use crate::common::{LONG, literal};

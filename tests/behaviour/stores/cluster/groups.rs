@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use distlock::{LockErrorKind, LockOptions};
+use distlock::LockErrorKind;
+use distlock::settings::LockOptions;
 use testkit::{Cluster, Plan, eventually};
 use tokio::task::JoinSet;
 

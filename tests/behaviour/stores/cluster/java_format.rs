@@ -2,7 +2,8 @@
 
 use std::time::Instant;
 
-use distlock::{LockClientBuilder, LockErrorKind};
+use distlock::LockErrorKind;
+use distlock::settings::LockClientBuilder;
 use testkit::{Cluster, eventually, patient, unique_key};
 
 use super::{Load, go_on};

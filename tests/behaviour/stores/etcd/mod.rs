@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use distlock::{LockClient, LockError, LockErrorKind, LockGuard, LockOptions};
+use distlock::settings::LockOptions;
+use distlock::{LockClient, LockError, LockErrorKind, LockGuard};
 use futures_util::future::try_join_all;
 use tempfile::TempDir;
 use testkit::{Etcd, Orders, Process, eventually, free_port, patient, unique_key};

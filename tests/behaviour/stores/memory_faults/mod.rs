@@ -1,6 +1,7 @@
 //! The failures that users order from a `MemoryStore`. `printed` is the code in `testing.md`.
 
-use distlock::{LockClient, LockErrorKind, LockKey, MemoryStore};
+use distlock::testing::MemoryStore;
+use distlock::{LockClient, LockErrorKind, LockKey};
 use tokio::time::{Instant, sleep};
 
 use crate::common::{LONG, ms};

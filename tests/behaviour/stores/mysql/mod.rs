@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use distlock::{LockClient, LockErrorKind, LockKey, LockOptions};
+use distlock::settings::LockOptions;
+use distlock::{LockClient, LockErrorKind, LockKey};
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Opts};
 use testkit::{mysql_url, patient, unique_key};

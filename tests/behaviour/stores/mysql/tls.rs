@@ -4,7 +4,8 @@ use std::fs;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use distlock::{LockClientBuilder, LockError};
+use distlock::LockError;
+use distlock::settings::LockClientBuilder;
 use tempfile::TempDir;
 use testkit::{MariadbServer, free_port, mysql_query as query, patient, server_folder};
 

@@ -11,7 +11,8 @@ mod replies;
 
 use std::time::Duration;
 
-use distlock::{LockClient, LockClientBuilder};
+use distlock::LockClient;
+use distlock::settings::LockClientBuilder;
 use redis::AsyncCommands;
 use testkit::{Proxy, RedisServer, eventually, patient, unique_key};
 use tokio::time::Instant;

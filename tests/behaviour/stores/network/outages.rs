@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use distlock::{LockClient, LockClientBuilder, LockErrorKind};
+use distlock::settings::LockClientBuilder;
+use distlock::{LockClient, LockErrorKind};
 use futures_util::future::join_all;
 use testkit::{RedisServer, unique_key};
 use tokio::time::Instant;

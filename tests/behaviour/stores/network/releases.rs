@@ -134,7 +134,8 @@ async fn late_release_does_not_touch_the_next_holder_of_the_same_client() {
 async fn leaving_after_the_loss_takes_no_time() {
     let scene = Scene::new();
     let client = scene.warm(scene.builder().response_timeout(LONG)).await;
-    let request = client.on(&scene.key).lease(ms(1_500)).on_lost(distlock::OnLost::Signal);
+    let request =
+        client.on(&scene.key).lease(ms(1_500)).on_lost(distlock::settings::OnLost::Signal);
     let mut ended = Instant::now();
     let call = request.run(|held| {
         let ended = &mut ended;

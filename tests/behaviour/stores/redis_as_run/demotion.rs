@@ -2,7 +2,8 @@
 
 use std::time::Instant;
 
-use distlock::{LockClient, LockClientBuilder};
+use distlock::LockClient;
+use distlock::settings::LockClientBuilder;
 use testkit::{Proxy, RedisServer, eventually, free_port, patient, unique_key};
 
 use crate::common::{LONG, LockText, literal, ms};

@@ -2,7 +2,8 @@
 
 use std::sync::{Arc, OnceLock};
 
-use distlock::{LockClient, LockClientBuilder, LockErrorKind};
+use distlock::settings::LockClientBuilder;
+use distlock::{LockClient, LockErrorKind};
 use testkit::{Imitation, RedisServer, free_port, patient, unique_key};
 
 use crate::common::{LONG, LockText};

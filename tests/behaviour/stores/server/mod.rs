@@ -7,7 +7,8 @@ mod permissions;
 
 use std::time::Duration;
 
-use distlock::{LockClient, LockClientBuilder};
+use distlock::LockClient;
+use distlock::settings::LockClientBuilder;
 use redis::AsyncCommands;
 use testkit::RedisServer;
 use tokio::sync::oneshot;

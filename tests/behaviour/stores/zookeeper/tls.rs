@@ -3,7 +3,7 @@
 use std::fs;
 use std::net::Ipv4Addr;
 
-use distlock::LockClientBuilder;
+use distlock::settings::LockClientBuilder;
 use testkit::{Proxy, ZookeeperServer, eventually, free_port, patient, server_folder};
 
 use super::{SOON, key, nodes, wait_for_lock};

@@ -3,7 +3,8 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use distlock::{LockClient, LockClientBuilder, LockGuard, LockOptions, LockRequest, lock_key};
+use distlock::settings::{LockClientBuilder, LockOptions};
+use distlock::{LockClient, LockGuard, LockRequest, lock_key};
 
 pub(crate) struct Distlock {
     client: LockClient,

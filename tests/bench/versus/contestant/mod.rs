@@ -8,7 +8,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::distlock::{LockOptions, Release};
+use ::distlock::settings::{LockOptions, Release};
 use futures_util::FutureExt as _;
 
 mod async_redis_lock;

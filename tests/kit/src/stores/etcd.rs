@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
-use distlock::LockClientBuilder;
+use distlock::settings::LockClientBuilder;
 
 use super::super::etcd_server::Etcd;
 use super::{OtherStore, Store, patient};

@@ -5,7 +5,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use distlock::{LockClient, LockClientBuilder};
+use distlock::LockClient;
+use distlock::settings::LockClientBuilder;
 use tempfile::TempDir;
 
 use super::super::server_folder;

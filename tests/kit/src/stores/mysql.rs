@@ -5,7 +5,7 @@ use std::thread;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use distlock::LockClientBuilder;
+use distlock::settings::LockClientBuilder;
 use tokio::runtime::Builder;
 
 use super::super::mariadb::{MariadbServer, Rows, run};

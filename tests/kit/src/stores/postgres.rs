@@ -4,7 +4,7 @@ use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use distlock::LockClientBuilder;
+use distlock::settings::LockClientBuilder;
 use tokio::runtime::Builder;
 
 use super::super::postgres_server::{PostgresServer, query};

@@ -4,7 +4,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use distlock::LockClientBuilder;
+use distlock::settings::LockClientBuilder;
 use redis::FromRedisValue;
 
 use super::super::commands::CommandLog;

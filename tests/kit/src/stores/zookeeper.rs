@@ -5,7 +5,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use distlock::LockClientBuilder;
+use distlock::settings::LockClientBuilder;
 use percent_encoding::percent_decode_str;
 use tokio::runtime::{Builder, Runtime};
 use zookeeper_client::{Client, Error};
