@@ -15,8 +15,8 @@ use distlock::layer::{FinishLayer, LockLayer};
 use distlock::{LockClient, LockError, distributed_lock};
 use tokio::signal;
 
-// One caller at a time for each report, across all instances. The others wait for up to 30 seconds.
-#[distributed_lock(key = "report:<id>", wait = "30s")]
+// One caller at a time for each report, across all instances. The others wait for up to 15 seconds.
+#[distributed_lock(key = "report:<id>", wait = "15s")]
 async fn write_report(id: u64) -> Result<String, LockError> {
     tokio::time::sleep(Duration::from_secs(5)).await; // Your work goes here.
     Ok(format!("process {} wrote report {id}\n", process::id()))
