@@ -77,7 +77,7 @@ fn files_do_not_import_each_other_in_circles() {
 fn layer(module: &str) -> usize {
     let first = module.split("::").next().unwrap_or_default();
     LAYERS.iter().position(|layers| layers.contains(&first)).unwrap_or_else(|| {
-        panic!("{module} is in no layer: name its layer in tests/repository/architecture.rs and CONTRIBUTING.md")
+        panic!("{module} is in no layer: name its layer in tests/repository/architecture.rs and runtime/ARCHITECTURE.md")
     })
 }
 

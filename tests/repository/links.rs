@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use testkit::repository;
 
 /// Pages that are read in the repository only.
-const REPOSITORY: [&str; 8] = [
+const REPOSITORY: [&str; 9] = [
     "README.md",
     "README.zh-CN.md",
     "getting-started.zh-CN.md",
@@ -16,6 +16,7 @@ const REPOSITORY: [&str; 8] = [
     "CONTRIBUTING.md",
     "SECURITY.md",
     "examples/README.md",
+    "runtime/ARCHITECTURE.md",
     "tests/README.md",
 ];
 
@@ -84,12 +85,13 @@ fn pages_define_the_labels_that_they_use() {
 }
 
 #[test]
-fn contributing_names_files_that_exist() {
+fn pages_for_contributors_name_files_that_exist() {
     let mut files = Vec::new();
     for folder in ["examples", "macros", "runtime", "tests"] {
         collect(&repository().join(folder), &mut files);
     }
-    let text = ["CONTRIBUTING.md", "tests/README.md"].map(|page| read(Path::new(page))).concat();
+    let pages = ["CONTRIBUTING.md", "runtime/ARCHITECTURE.md", "tests/README.md"];
+    let text = pages.map(|page| read(Path::new(page))).concat();
     let named = text.split('`').skip(1).step_by(2);
     let is_file = |name: &&str| name.ends_with(".rs") || name.ends_with('/') && !name.contains(' ');
     for name in named.filter(is_file) {
