@@ -1,6 +1,7 @@
 //! The repository itself: which files import which, and whether its pages lead where they say.
 
 mod architecture;
+mod hidden_paths;
 mod libraries;
 mod links;
 mod translation;
