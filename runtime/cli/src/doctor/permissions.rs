@@ -88,13 +88,20 @@ pub(super) async fn check(
 
 fn report_missing(server: &ExaminedServer, user: &str, missing: &[&str]) -> Finding {
     let text = format!("missing: {}", missing.join(" "));
+    let certificates = match server.socket() {
+        Some(ConnectionAddr::TcpTls { .. }) => {
+            ". With a private CA, add --cacert. If the server asks for a client certificate, add \
+             --cert and --key"
+        }
+        _ => "",
+    };
     match grant_command(server, user, missing) {
         Some(command) => Finding::wrong(
             "rights",
             format!(
                 "{text}. Grant them as an administrator (--user and --askpass), here and on each \
                  replica. If the server has no ACL file, ACL SAVE fails: add them to the user's \
-                 line in its configuration file as well"
+                 line in its configuration file as well{certificates}"
             ),
         )
         .command(command),

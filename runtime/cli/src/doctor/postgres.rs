@@ -88,8 +88,8 @@ fn roles(hosts: &[Host]) -> Option<Finding> {
         Role::Primary => Finding::right("hosts", text),
         Role::ReadOnly => Finding::note("hosts", format!("{text}, as a former primary may be"))
             .remedy(
-                "if this is a former primary, name the current one in the URL. Otherwise, switch \
-                 default_transaction_read_only off for the locks' user only",
+                "if this is a former primary, name the current one in the URL. Otherwise, find \
+                 out why default_transaction_read_only is set",
             ),
         Role::Standby => Finding::wrong("hosts", format!("{text}, which grants no locks"))
             .remedy("name the primary in the URL, or list all servers there, separated by commas"),

@@ -126,9 +126,11 @@ impl Info {
         let text = "the append-only file is off: a restart can forget held locks, which may then \
                     have two holders";
         let advice = "accept that risk, or turn on appendonly, which adds disk writes for every \
-                      application. Do not just edit the configuration file: the next restart \
-                      would erase the server's data. Turn it on in the running server first, and \
-                      wait for its rewrite to finish";
+                      application. Leave it off unless the user default has all keys and \
+                      commands: otherwise a restart can drop what every application wrote in \
+                      transactions and scripts. Do not just edit the configuration file: the next \
+                      restart would erase the server's data. Turn it on in the running server \
+                      first, and wait for its rewrite to finish";
         (self.number("aof_enabled")? == 0)
             .then(|| Finding::note("durability", text).server_setting(advice))
     }

@@ -39,6 +39,8 @@ fn redis_without_an_append_only_file_gets_a_note() {
     let found = findings(&RedisServer::start().url());
     let advice = remedy(&found, "note durability");
     assert!(advice.contains("erase") && !advice.contains("CONFIG SET"), "{advice}");
+    let (warnings, _) = advice.split_once("Turn it on").unwrap();
+    assert!(warnings.contains("the user default has all keys and commands"), "{advice}");
 
     let found = findings(&RedisServer::durable().url());
     assert!(!found.iter().any(|(it, _)| it.contains("durability")), "{found:#?}");
@@ -120,6 +122,48 @@ fn printed_command_grants_missing_rights_for_good_and_spares_other_users() {
         assert_eq!(server.run::<Vec<String>>(&["ACL", "USERS"]), names);
         assert_eq!(add_to_cart(), items + 1);
     }
+}
+
+#[test]
+fn printed_command_works_over_mutual_tls_with_the_options_that_are_named() {
+    let (place, port) = (Place::shared(), testkit::free_port().to_string());
+    let [cert, key] = self_signed(&place);
+    let users = place.folder.path().join("users.acl").display().to_string();
+    let rules = "user app on >theirs ~cart:* +@all\nuser locks on >hunter2 ~* &* +@all -xadd\n";
+    std::fs::write(&users, rules).unwrap();
+    let tls = ["--tls-port", &port, "--tls-cert-file", &cert, "--tls-key-file", &key];
+    let files = ["--tls-ca-cert-file", &cert, "--aclfile", &users, "--appendonly", "yes"];
+    let server = RedisServer::with_arguments(&[tls, files].concat());
+    let mut app = redis::Client::open(format!("redis://app:theirs@{}/", server.address())).unwrap();
+    let mut add_to_cart = || redis::cmd("INCR").arg("cart:1").query::<u32>(&mut app).unwrap();
+    assert_eq!(add_to_cart(), 1);
+    let url = format!(
+        "rediss://locks:hunter2@localhost:{port}/\
+         ?tls_root_cert={cert}&tls_client_cert={cert}&tls_client_key={key}"
+    );
+
+    let (said, _) = examine(&place, &url);
+    let options = [("--cacert", &cert), ("--cert", &cert), ("--key", &key)].map(|(name, file)| {
+        assert!(said.contains(name), "no {name} in:\n{said}");
+        format!("{name} {file}")
+    });
+    let completed = said.replace(" --tls ", &format!(" --tls {} ", options.join(" ")));
+    assert_eq!(run_printed_commands(&completed), 1, "{said}");
+    server.restart(Data::Kept);
+
+    let (said, is_well) = examine(&place, &url);
+    assert!(is_well, "{said}");
+    assert_eq!(add_to_cart(), 2);
+}
+
+/// Writes a certificate for `localhost` and its key, and returns the paths of both.
+fn self_signed(place: &Place) -> [String; 2] {
+    let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+    [("cert", made.cert.pem()), ("key", made.signing_key.serialize_pem())].map(|(name, pem)| {
+        let file = place.folder.path().join(name);
+        std::fs::write(&file, pem).unwrap();
+        file.display().to_string()
+    })
 }
 
 #[test]
@@ -270,14 +314,7 @@ fn master_that_sentinels_name_is_looked_at() {
 #[test]
 fn server_behind_tls_is_looked_at() {
     let (place, port) = (Place::shared(), testkit::free_port().to_string());
-    let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
-    let [cert, key] = [("cert", made.cert.pem()), ("key", made.signing_key.serialize_pem())].map(
-        |(name, pem)| {
-            let file = place.folder.path().join(name);
-            std::fs::write(&file, pem).unwrap();
-            file.display().to_string()
-        },
-    );
+    let [cert, key] = self_signed(&place);
     let tls = ["--tls-port", &port, "--tls-cert-file", &cert, "--tls-key-file", &key];
     let _server =
         RedisServer::with_arguments(&[&tls[..], &["--tls-auth-clients", "no"], &EVICTS].concat());

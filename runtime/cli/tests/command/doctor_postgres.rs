@@ -3,7 +3,7 @@
 use distlock::__private::PostgresProbe;
 use testkit::{PostgresServer, postgres_query as query};
 
-use crate::kit::{Place, output, run_printed_commands, text};
+use crate::kit::{Place, findings, output, remedy, run_printed_commands, text};
 
 /// What `doctor` says, with each run of spaces and line ends as one space.
 fn examine(url: &str) -> String {
@@ -59,6 +59,22 @@ fn settings_of_postgres_that_a_client_cannot_pin_are_reported() {
             "ok locks",
         ],
     );
+}
+
+/// A user that overrides the setting would still get locks after this primary is retired.
+#[test]
+fn nobody_is_told_to_override_a_read_only_postgres() {
+    let server = PostgresServer::start();
+    let url = migrated(&server, "shop");
+    query(&url, "ALTER DATABASE shop SET default_transaction_read_only = on");
+
+    let found = findings(&format!("{url}?target_session_attrs=read-write"));
+
+    let refusal = found.iter().find(|(finding, _)| finding.contains("or a full disk"));
+    let (refusal, _) = refusal.unwrap_or_else(|| panic!("no refusal in {found:#?}"));
+    for advice in [remedy(&found, "note hosts"), refusal] {
+        assert!(advice.contains("find out why") && !advice.contains(" off "), "{advice}");
+    }
 }
 
 #[test]

@@ -167,7 +167,7 @@ fn choose(shared: &Shared, found: Vec<Option<Found>>) -> StoreResult<Link> {
             Found::Link(link) => StoreError::unavailable(format!(
                 "postgres at {} is read-only by default_transaction_read_only, which often marks \
                  a former primary or a full disk: name the current primary in the URL; if this is \
-                 the primary and its disk has room, switch that off for this user only",
+                 the primary, find out why that is set",
                 link.name
             )),
             Found::Standby(name) => StoreError::unavailable(format!(
