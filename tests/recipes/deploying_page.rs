@@ -4,7 +4,7 @@ use std::env;
 use std::net::SocketAddr;
 
 use rustix::process::{Pid, Signal, kill_process};
-use testkit::{RedisServer, free_port, http};
+use testkit::{Data, RedisServer, free_port, http};
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 
@@ -29,6 +29,19 @@ mod printed {
 #[test]
 fn page_shows_the_program_that_runs() {
     assert_eq!(blocks(PAGE, "rust"), [include_str!("printed/deployed.rs")]);
+}
+
+#[test]
+fn lock_outlasts_a_restart_of_a_redis_with_the_printed_settings() {
+    let settings = blocks(PAGE, "text").concat();
+    let settings: Vec<_> = settings.lines().map(|line| format!("--{line}")).collect();
+    let arguments: Vec<_> = settings.iter().flat_map(|setting| setting.split(' ')).collect();
+    let redis = RedisServer::with_arguments(&arguments);
+    redis.run::<()>(&["SET", "stock:lock:7", "a holder", "EX", "600"]);
+
+    redis.restart(Data::Kept);
+
+    assert!(redis.run::<bool>(&["EXISTS", "stock:lock:7"]));
 }
 
 #[tokio::test]

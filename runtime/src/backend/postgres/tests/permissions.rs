@@ -86,6 +86,34 @@ async fn a_user_needs_the_documented_right_alone() {
     }
 }
 
+/// A migration tool that works under a role of its own, which does not own distlock's functions.
+#[test]
+fn a_copied_migration_leaves_the_tool_its_history_and_its_role() {
+    let server = PostgresServer::start();
+    let (url, files) = (server.url("postgres"), migrate::statements());
+    query(
+        &url,
+        "CREATE ROLE shop; CREATE ROLE locks; CREATE ROLE tool LOGIN IN ROLE shop, locks; \
+         CREATE SCHEMA distlock AUTHORIZATION locks; \
+         GRANT USAGE ON SCHEMA distlock TO shop; GRANT CREATE ON SCHEMA public TO shop; \
+         SET ROLE shop; CREATE TABLE history (version int)",
+    );
+    query(&url, &format!("SET ROLE locks; {files}"));
+
+    let end = documented("SET LOCAL ROLE");
+    query(
+        &url.replace("postgres@", "tool@"),
+        &format!(
+            "SET ROLE shop; BEGIN; {files}; {end}; INSERT INTO history VALUES (1); COMMIT; \
+             CREATE TABLE later ()"
+        ),
+    );
+    server.restart();
+
+    let owner = "SELECT tableowner FROM pg_tables, history WHERE tablename = 'later'";
+    assert_eq!(query(&url, owner)[0].get(0), Some("shop"));
+}
+
 #[tokio::test]
 async fn who_takes_locks_reaches_nothing_else() {
     let database = Database::new();
