@@ -50,7 +50,9 @@ fn page_shows_the_files_that_run() {
         include_str!("../recipes/printed/grpc_retries.json"),
         include_str!("../recipes/printed/grpc_own_status.rs"),
     ];
-    assert_eq!(blocks, files);
+    assert_eq!(blocks[1..], files);
+    let server = files[1].replace("\n    ", "\n");
+    assert!(server.contains(blocks[0]), "the first example is a method of the server");
 }
 
 #[tokio::test]

@@ -49,7 +49,7 @@ impl Database {
     /// Makes the printed tables with their gates, and one item each of the SKUs 2, 3 and 4.
     pub(crate) async fn create() -> Self {
         let database = Self::as_printed().await;
-        database.run(&pages::blocks(pages::FENCING, "sql")[0]).await;
+        database.run(&crate::statements::add_column()).await;
         database.run(include_str!("gates.sql")).await;
         database
     }

@@ -13,7 +13,7 @@ fn postgres_takes_the_write_of_the_last_stamp_only() {
         let rows = postgres_query(&server.url("postgres"), statement);
         rows.first().map(|row| row.get(0).unwrap().to_owned())
     };
-    check(&pages::blocks(pages::FENCING, "sql")[0], 0, &run, || server.restart());
+    check(&add_column(), 0, &run, || server.restart());
 }
 
 #[test]
@@ -34,15 +34,22 @@ async fn adding_the_column_gives_up_behind_an_open_transaction() {
     tokio::spawn(connection);
     reader.batch_execute("BEGIN; SELECT FROM stock").await.unwrap();
 
-    let add_column = &pages::blocks(pages::FENCING, "sql")[0];
+    let add_column = add_column();
     let outcome = try_postgres_query(&url, &format!("SET statement_timeout = '20s'; {add_column}"));
 
     assert_eq!(outcome.unwrap_err().code(), Some(&SqlState::LOCK_NOT_AVAILABLE));
 }
 
-/// The statements of one of the page's SQL blocks. They are counted after the one that adds the column.
+/// The SQL block that adds the column on PostgreSQL.
+pub(crate) fn add_column() -> String {
+    pages::blocks(pages::FENCING, "sql").remove(ADD_COLUMN)
+}
+
+/// The statements of one of the page's SQL blocks. They are counted without that of [`add_column`].
 pub(crate) fn printed(block: usize) -> Vec<String> {
-    let text = &pages::blocks(pages::FENCING, "sql")[block + 1];
+    let mut blocks = pages::blocks(pages::FENCING, "sql");
+    blocks.remove(ADD_COLUMN);
+    let text = &blocks[block];
     let lines: Vec<_> = text.lines().filter(|line| !line.starts_with("--")).collect();
     lines.join(" ").split_terminator(';').map(str::to_owned).collect()
 }
@@ -110,4 +117,5 @@ fn bind(statement: &str, token: &str) -> String {
     statement.replace(":token", token).replace(":sku_id", "7").replace(":items", "0")
 }
 
+const ADD_COLUMN: usize = 2;
 const CREATE_STOCK: &str = "CREATE TABLE stock (sku_id bigint PRIMARY KEY, items bigint NOT NULL)";
