@@ -1,16 +1,18 @@
-//! The small examples on the page about shutting down. `tests/behaviour` runs its whole program.
+//! The examples on the page about shutting down. `tests/behaviour` runs the service whose lines it
+//! shows first.
 
 use crate::pages::blocks;
 
 #[test]
 fn page_shows_the_code_that_runs() {
-    let files = [
-        include_str!("../behaviour/programs/printed/service.rs"),
-        include_str!("printed/on_message.rs"),
-        include_str!("printed/two_servers.rs"),
-    ];
+    let [serve, others @ ..] = &blocks("runtime/docs/shutdown.md", "rust")[..] else { panic!() };
 
-    assert_eq!(blocks("runtime/docs/shutdown.md", "rust"), files);
+    let service = include_str!("../behaviour/programs/printed/service.rs");
+    assert!(service.replace("\n    ", "\n").contains(serve), "{serve}");
+    assert_eq!(
+        others,
+        [include_str!("printed/on_message.rs"), include_str!("printed/two_servers.rs")]
+    );
 }
 
 mod on_message {

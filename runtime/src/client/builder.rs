@@ -172,11 +172,17 @@ impl LockClientBuilder {
 
     /// Calls `ask` for the user and password whenever the client authenticates to Redis,
     /// PostgreSQL, MariaDB, MySQL or etcd. Use this for passwords that expire, such as a cloud
-    /// provider's tokens. If the store rejects them, a call retries within its `wait`. Connections
-    /// to sentinels still use the credentials in the URL.
+    /// provider's tokens. Connections to sentinels still use the credentials in the URL.
     ///
     /// `ask` and its future **must not block**, because they also run on the thread that renews the
     /// client's locks. Move blocking work to `tokio::task::spawn_blocking`.
+    ///
+    /// After a server has rejected a password, the client backs off before it tries again. With
+    /// `ask`, a valid password may be about to arrive, so two things differ from a fixed password:
+    ///
+    /// - During the first minute of rejections, a call retries for its `wait` before it fails.
+    /// - If `ask` returns a new password, that password is tried without backoff. After three such
+    ///   passwords, the backoff applies again.
     ///
     /// Defaults to user and password of the URL. [The manual](crate::guide::connecting#passwords)
     /// has an example.

@@ -141,6 +141,15 @@ impl LockClient {
     /// # Ok(())
     /// # }
     /// ```
+    ///
+    /// # Hundreds of keys or more
+    ///
+    /// If you drop a guard or cancel a call that has more than 256 keys, the client's background
+    /// thread releases all but the first 256. A program that exits immediately can leave those keys
+    /// locked until their leases end. Await `release()` before exiting.
+    ///
+    /// Each time the locked function is polled, distlock checks that every key is still held. So if
+    /// the call has thousands of keys, keep the number of `.await`s in the function small.
     #[doc(alias = "multilock")]
     pub fn lock_all(&self, keys: impl IntoIterator<Item = LockKey>) -> LockRequest {
         LockRequest::all(self, keys.into_iter().collect())

@@ -3,7 +3,7 @@
 //! A child process drops its locks and immediately freezes all its threads, so any work that it left
 //! to another thread or task never runs. It freezes instead of exiting, because an exit resets the
 //! connection. On a busy machine, Redis may then discard releases that were sent in time but that it
-//! has not read yet (see `shutdown.md`).
+//! has not read yet.
 
 use std::process::exit;
 

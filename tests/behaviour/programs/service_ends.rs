@@ -1,4 +1,4 @@
-//! The service on the page about shutting down, run as it is printed, and ended by SIGTERM.
+//! The service from which the page about shutting down quotes, ended by SIGTERM.
 
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
@@ -69,13 +69,6 @@ impl Drop for Service {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
-}
-
-#[test]
-fn page_shows_the_program_that_runs() {
-    let page = include_str!("../../../runtime/docs/shutdown.md");
-
-    assert!(page.contains(concat!("```rust\n", include_str!("printed/service.rs"), "```")));
 }
 
 #[tokio::test]

@@ -1,4 +1,10 @@
 //! The cost of an uncontended lock: many tasks, each with its own key.
+//!
+//! Without latency, distlock is slower than a simpler lock for a few tasks, and faster for many. It
+//! sends concurrent requests in batches. From about 32 tasks, several batches are in flight at a
+//! time, so the process prepares one batch while Redis works on another. With fewer tasks, all tasks
+//! wait for the same batch. The process and Redis then take turns, and each is idle while the other
+//! works. A single task is slower because each release also looks for waiters.
 
 use std::sync::Arc;
 use std::time::Duration;
