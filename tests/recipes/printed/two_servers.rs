@@ -1,4 +1,4 @@
-use std::time::Duration;
+use std::{future::Future, time::Duration};
 
 use axum::{Router, serve::Serve};
 use distlock::{LockClient, LockError, tasks::Closing};
