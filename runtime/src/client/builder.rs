@@ -140,6 +140,7 @@ impl LockClientBuilder {
                 response_timeout,
                 leave_free: Duration::ZERO,
                 is_read_only,
+                renews_often: false,
             },
             max_key_bytes: 512,
         }
@@ -340,6 +341,14 @@ impl LockClientBuilder {
         self
     }
 
+    /// For `distlock run`, which stops its command before the lease ends: renews after each tenth of
+    /// the lease.
+    #[doc(hidden)]
+    pub fn __renew_often(mut self) -> Self {
+        self.tuning.renews_often = true;
+        self
+    }
+
     /// For distlock's own tests, which tell a waiter that was woken from one that has polled. A waiter
     /// that polls less often than every 15 seconds loses its place.
     #[cfg(feature = "__simulator")]
@@ -367,6 +376,9 @@ impl LockClientBuilder {
     /// it](crate::guide::coming_from#sharing-a-key-with-another-library) get their turn. This
     /// client's callers treat the lock as held meanwhile. The limit is 1 second, and the store must
     /// be a single Redis server, Sentinel or a cluster.
+    ///
+    /// A process that was not waiting may take the free key ahead of the queue. There is no interval
+    /// after a read lock or a semaphore, or when a `min_hold` ends.
     ///
     /// Defaults to zero: a release passes the lock to the next waiter immediately.
     ///
@@ -489,6 +501,10 @@ impl LockClientBuilder {
         }
         if self.namespace.is_none() && store.selects_a_schema() {
             telemetry::schema_without_namespace(&address);
+        }
+        #[cfg(feature = "redis")]
+        if let Some((one, other)) = super::quorum::nodes_on_one_server(store) {
+            telemetry::nodes_on_one_server(&address, one, other);
         }
         // Neither trimmed nor refused: both would move the locks of instances that run with it.
         if let Some(namespace) = &self.namespace

@@ -152,10 +152,17 @@ impl Job {
     /// Sets how long after its tick a run may still start, from 10 ms to 30 days. Until then, an
     /// instance retries during an outage, and waits for the previous run to finish.
     ///
-    /// If it spans several ticks, a starting instance runs all of them that are unclaimed.
+    /// If it spans several ticks, a starting instance runs all of them that are unclaimed, oldest
+    /// first. If several instances catch up together, they divide the ticks among themselves, and a
+    /// newer tick may run before an older one.
     ///
     /// Raise it by less than five minutes in one deploy, or while no tick lies within the new bound:
     /// a tick whose claim has expired would run again.
+    ///
+    /// Existing claims are not extended, so before each further step, wait for as long as the limit
+    /// that you are about to set. For example, to go from 1 minute to 9, deploy with 5 minutes at
+    /// 12:00, and with 9 minutes at 12:09. The ticks from before 12:00 had claims of only 6 minutes,
+    /// but those ticks are now more than 9 minutes old, so they cannot run again.
     ///
     /// Defaults to half the time until the next tick, and at most a minute.
     pub fn max_lateness(self, max_lateness: Duration) -> Self {
@@ -177,7 +184,8 @@ impl Job {
     /// requests, so a job that inherits it logs a warning.
     ///
     /// Without any limit, a run logs one warning when it has outlasted both the next tick and twice the
-    /// longest earlier run on this instance.
+    /// longest earlier run on this instance. A run that blocks its thread gets no such warning, because
+    /// the warning's timer runs in the same task as the work.
     pub fn max_hold(self, max_hold: Duration) -> Self {
         Self { request: self.request.max_hold(max_hold), has_own_max_hold: true, ..self }
     }

@@ -114,6 +114,9 @@ impl Leader {
     /// `Ok` when a term [ends otherwise](crate::guide::leader#how-a-term-ends), and leaves the
     /// election once the client [drains](LockClient::drain).
     ///
+    /// Before it rejoins the election, an instance backs off for up to 250 ms. The backoff doubles
+    /// after each further term that lasts less than a minute, up to 10 seconds.
+    ///
     /// An error or a panic also completes [`stopping`](crate::HeldLock::stopping) for the tasks that
     /// the work has spawned. [Instrumented](crate::tasks::LockScope::instrument) tasks keep the lock, so
     /// the next leader is elected only when they have ended.

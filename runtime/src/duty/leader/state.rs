@@ -18,14 +18,15 @@ pub enum LeaderState {
         /// The leader's [instance name](crate::LockClient::instance), as of a second ago.
         leader: String,
     },
-    /// This instance leads.
+    /// This instance leads. It stays in this state during a short outage.
     Leading {
         /// See [`Term::token`](crate::jobs::Term::token).
         term: FencingToken,
     },
     /// [`run`](crate::jobs::Leader::run) has returned, or was dropped.
     Stopped,
-    /// The store is down, rejects this client, or grants no locks. This instance keeps retrying.
+    /// For about three seconds, the store has been down, has rejected this client, or has granted no
+    /// locks. This instance keeps retrying.
     Unreachable,
 }
 
