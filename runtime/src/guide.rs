@@ -245,8 +245,7 @@ pub mod postgres {}
 #[doc = include_str!("../docs/quorum.md")]
 pub mod quorum {}
 
-/// Code to paste for six uses, such as a cart, a cache and a payment, and how it behaves under
-/// faults.
+/// Code to paste for six uses, such as a cart, a cache and a payment.
 ///
 #[doc = include_str!("links.md")]
 #[cfg_attr(not(doctest), doc = include_str!("../docs/recipes.md"))]
