@@ -1,4 +1,4 @@
-//! The consumer of a Redis stream loses no message when its process is killed or stopped.
+//! The consumer of a Redis stream loses no message, whatever happens to its process, its work or Redis.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -7,15 +7,15 @@ use std::time::Duration;
 
 use distlock::LockClient;
 use redis::aio::MultiplexedConnection;
-use redis::{AsyncCommands, AsyncConnectionConfig, Value};
+use redis::{AsyncCommands, Value};
 use rustix::fs::{FlockOperation, flock};
 use rustix::process::{Pid, Signal, kill_process};
 use testkit::{Data, Orders, Process, RedisServer, patient};
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::time::sleep;
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
 
-use crate::instance::{LONG, until};
-use crate::pages::{RECIPES, blocks};
+use crate::instance::{LONG, default_connection, redis_connection, until};
 use crate::printed::consumer::{Fields, Outcome, consume};
 
 #[tokio::test]
@@ -50,17 +50,115 @@ async fn bad_messages_stay_pending_and_do_not_block_the_others() {
 
 #[tokio::test]
 async fn group_gets_earlier_messages_and_leaves_them_to_other_groups() {
-    let server = RedisServer::durable();
+    let server = RedisServer::start();
     let id = send(&server, "1");
     server.run::<()>(&["XGROUP", "CREATE", "events", "audit", "0"]);
 
-    create_group(&server);
-    server.restart(Data::Kept);
     let _worker = start(&server, "healthy");
 
     until("it is done", async || done(&server).contains(&id) && pending(&server) == 0).await;
     let read = ["XREADGROUP", "GROUP", "audit", "a", "STREAMS", "events", ">"];
     assert_ne!(server.run::<Value>(&read), Value::Nil);
+}
+
+#[tokio::test]
+async fn message_that_panics_stays_pending_and_does_not_end_the_process() {
+    let server = RedisServer::start();
+    create_group(&server);
+    send(&server, "panics");
+    let sent: BTreeSet<_> = (0..9).map(|n| send(&server, &n.to_string())).collect();
+
+    let mut worker = start(&server, "healthy");
+
+    let panics = || server.run::<Option<u64>>(&["GET", "panics"]).unwrap_or(0);
+    until("the message is delivered again", async || panics() >= 3).await;
+    until("the others are done", async || done(&server) == sent && pending(&server) == 1).await;
+    assert!(stop(&mut worker, Signal::TERM));
+}
+
+#[tokio::test]
+async fn data_of_an_account_is_not_its_lock() {
+    let server = RedisServer::start();
+    create_group(&server);
+    server.run::<()>(&["SET", "account:42", "100"]);
+    let id = send(&server, "42");
+
+    let _worker = start(&server, "healthy");
+
+    until("it is done", async || done(&server).contains(&id) && pending(&server) == 0).await;
+    assert_eq!(server.run::<String>(&["GET", "account:42"]), "100");
+}
+
+#[tokio::test]
+async fn short_pause_of_redis_does_not_end_the_process() {
+    let server = RedisServer::start();
+    create_group(&server);
+    let mut worker = start(&server, "healthy");
+    let id = send(&server, "1");
+    until("the consumer runs", async || done(&server).contains(&id)).await;
+
+    server.pause();
+    sleep(Duration::from_secs(3)).await;
+    server.resume();
+
+    let id = send(&server, "1");
+    until("the consumer still runs", async || done(&server).contains(&id)).await;
+    assert!(stop(&mut worker, Signal::TERM));
+}
+
+#[tokio::test]
+async fn restarted_process_consumes_after_redis_has_lost_its_data() {
+    let server = RedisServer::start();
+    create_group(&server);
+    server.restart(Data::Lost);
+
+    let _worker = start(&server, "healthy");
+
+    let id = send(&server, "1");
+    until("it is done", async || done(&server).contains(&id) && pending(&server) == 0).await;
+}
+
+/// Only acknowledged messages may be trimmed, so a consumer must be able to start on a full Redis.
+#[tokio::test]
+async fn stream_in_a_full_redis_is_consumed() {
+    let server = RedisServer::start();
+    create_group(&server);
+    send(&server, "1");
+    server.run::<()>(&["CONFIG", "SET", "maxmemory", "1"]);
+    let (locks, redis) = (LockClient::in_memory(), default_connection(&server.url()).await);
+    let has_worked = Notify::new();
+    let work = |_, _| async {
+        has_worked.notify_one();
+        Ok(())
+    };
+
+    let consumer = |closing| consume(&locks, redis, LONG, work, closing);
+    locks.serve(has_worked.notified(), LONG, consumer).await.unwrap();
+
+    assert_eq!(pending(&server), 0);
+}
+
+#[tokio::test]
+async fn max_hold_ends_a_batch_whose_work_hangs() {
+    let server = RedisServer::start();
+    create_group(&server);
+    send(&server, "hangs");
+    let locks = LockClient::builder().url("memory:").max_hold(Duration::from_secs(3));
+    let (locks, redis) = (locks.build().unwrap(), default_connection(&server.url()).await);
+    let has_worked = Notify::new();
+    let work = async |_, fields: Fields| {
+        if fields["account"] == "hangs" {
+            send(&server, "of-the-next-batch");
+            std::future::pending::<()>().await;
+        }
+        has_worked.notify_one();
+        Ok(())
+    };
+
+    let stop = async { timeout(Duration::from_secs(60), has_worked.notified()).await.unwrap() };
+    locks.serve(stop, LONG, |closing| consume(&locks, redis, LONG, work, closing)).await.unwrap();
+
+    assert_eq!(pending(&server), 1);
 }
 
 /// Signals a process that has one message under the lock, and eight waiting for that lock.
@@ -91,17 +189,14 @@ async fn child() {
     let wait = if is_stuck { LONG } else { Duration::from_millis(200) };
     let grace = if is_stuck { Duration::from_secs(2) } else { LONG };
     let locks = patient(orders.text("url")).wait(wait).build().unwrap();
-    let config =
-        AsyncConnectionConfig::new().set_connection_timeout(None).set_response_timeout(None);
-    let client = redis::Client::open(orders.text("url")).unwrap();
-    let redis = client.get_multiplexed_async_connection_with_config(&config).await.unwrap();
+    let redis = default_connection(&orders.text("url")).await;
+    let books = redis_connection(Some(orders.text("url"))).await.unwrap();
     let mut terminate = signal(SignalKind::terminate()).unwrap();
-    tokio::spawn(publish_stats(locks.clone(), redis.clone(), orders.text("role")));
+    tokio::spawn(publish_stats(locks.clone(), books.clone(), orders.text("role")));
     let folder = orders.text("folder");
 
     // Spawned, to show that the consumer is `Send`.
     let served = tokio::spawn(async move {
-        let books = redis.clone();
         let work = |id, fields| record(books.clone(), Path::new(&folder), is_stuck, id, fields);
         let redeliver_after = Duration::from_millis(100);
         let stop = terminate.recv();
@@ -127,6 +222,10 @@ async fn record(
     }
     if is_stuck {
         std::future::pending::<()>().await;
+    }
+    if account == "panics" {
+        books.incr::<_, _, ()>("panics", 1).await?;
+        panic!("the work has a bug");
     }
     if account == "fails-once" && books.set_nx("has-failed", 1).await? {
         return Err("the first attempt fails".into());
@@ -156,8 +255,9 @@ fn stop(process: &mut Process, signal: Signal) -> bool {
     process.wait(Duration::from_secs(60))
 }
 
+/// As an earlier start of the consumer has done.
 fn create_group(server: &RedisServer) {
-    server.run::<()>(&blocks(RECIPES, "text").concat().split_whitespace().collect::<Vec<_>>());
+    server.run::<()>(&["XGROUP", "CREATE", "events", "workers", "0", "MKSTREAM"]);
 }
 
 fn send(server: &RedisServer, account: &str) -> String {

@@ -62,3 +62,52 @@ async fn longest_wait_outlasts_the_lock_of_the_old_code() {
 
     locks.scope_default(wait_for_it()).await.unwrap();
 }
+
+mod hang_up {
+    use std::cell::Cell;
+    use std::time::Duration;
+
+    use axum::{Router, routing::post};
+    use distlock::{LockClient, layer::FinishLayer};
+    use testkit::http;
+    use tokio::time::{sleep, timeout};
+    use tower::ServiceExt;
+
+    thread_local!(static CAPTURES: Cell<u32> = const { Cell::new(0) });
+
+    /// The printed code, with a slow provider in place of its `tokio::task::yield_now`.
+    mod with_provider {
+        include!("printed/existing_key.rs");
+
+        mod tokio {
+            pub(super) mod task {
+                pub(crate) use crate::existing_key::hang_up::provider as yield_now;
+            }
+        }
+
+        pub(super) async fn handler() -> Result<(), LockError> {
+            capture("shop", 7).await
+        }
+    }
+
+    pub(crate) async fn provider() {
+        CAPTURES.set(CAPTURES.get() + 1);
+        sleep(Duration::from_secs(5)).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn retry_during_a_payment_is_refused_only_with_finish_layer() {
+        let bare = Router::new().route("/", post(with_provider::handler));
+        let finishing = bare.clone().layer(FinishLayer::new());
+        for (app, status, captures) in [(bare, 200, 2), (finishing, 423, 1)] {
+            let locks = LockClient::in_memory();
+            let request = || locks.scope_default(app.clone().oneshot(http::post("/")));
+
+            timeout(Duration::from_secs(1), request()).await.unwrap_err();
+            sleep(Duration::from_secs(1)).await;
+
+            assert_eq!(request().await.unwrap().status(), status);
+            assert_eq!(CAPTURES.take(), captures);
+        }
+    }
+}

@@ -142,6 +142,17 @@ pub(crate) async fn redis_connection(url: Option<String>) -> Option<MultiplexedC
     Some(client.get_multiplexed_async_connection_with_config(&patient).await.unwrap())
 }
 
+/// A connection with the default timeouts of redis-rs. A busy machine can exceed the one for connecting.
+pub(crate) async fn default_connection(url: &str) -> MultiplexedConnection {
+    let (client, mut connection) = (redis::Client::open(url).unwrap(), None);
+    until("Redis accepts a connection", async || {
+        connection = client.get_multiplexed_async_connection().await.ok();
+        connection.is_some()
+    })
+    .await;
+    connection.unwrap()
+}
+
 /// The `main` of an instance.
 #[tokio::test]
 async fn child() {

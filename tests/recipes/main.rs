@@ -5,7 +5,8 @@
 //! the table on the page. `controls` are the wrong recipes: they show that the faults do harm.
 //! `races` runs both through `testing::race_rounds`, and `shop` buys from the printed program.
 //! `reruns`, `backlog`, `consumer` and `existing_key` each test one recipe that needs no database.
-//! `traps` has the mistakes that the manual warns of.
+//! `traps` has the mistakes that the manual warns of, and `mishaps` has panics, hangs and pauses.
+//! `pasted` compiles the recipes as a user's crate would.
 
 mod backlog;
 mod consumer;
@@ -15,7 +16,10 @@ mod deploying_page;
 mod errors_page;
 mod existing_key;
 mod instance;
+mod leader_page;
+mod mishaps;
 mod pages;
+mod pasted;
 mod races;
 mod redis_data;
 mod redisson_page;

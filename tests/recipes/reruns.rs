@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use distlock::testing::MemoryStore;
 use distlock::{LockClient, LockErrorKind, LockKey, distributed_lock};
-use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
 use testkit::{RedisServer, patient};
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::sleep;
@@ -79,6 +79,52 @@ async fn changes_on_two_instances_of_redis_are_seen() {
     }
 
     assert_eq!(index.counts.built.load(SeqCst), 1);
+}
+
+/// In a rolling deploy, the new instance has made its call at startup before the old one stops.
+#[tokio::test(start_paused = true)]
+async fn last_change_before_a_shutdown_is_seen_or_serve_fails() {
+    for (grace, is_enough) in [(RUN * 3, true), (RUN * 3 / 2, false)] {
+        let (instances, index) = (instances(2), Arc::new(Slow::default()));
+        let [old, new] = &instances[..] else { unreachable!() };
+        after_change(new.clone(), Arc::clone(&index));
+        let change_and_stop = async {
+            sleep(RUN / 10).await;
+            index.data.store(1, SeqCst);
+            after_change(old.clone(), Arc::clone(&index));
+            sleep(RUN / 10).await;
+        };
+
+        let served = old.serve(change_and_stop, grace, |closing| closing.map(Ok::<(), ()>)).await;
+        sleep(RUN * 10).await;
+
+        assert_eq!(index.built.load(SeqCst) == 1, is_enough, "{grace:?}");
+        assert_eq!(served.is_ok(), is_enough, "{grace:?}: {served:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiting_call_runs_after_a_panic_and_after_a_hang_that_max_hold_ends() {
+    struct Broken(bool);
+    impl Index for Broken {
+        async fn rebuild(&self) -> Result<(), Error> {
+            sleep(RUN).await;
+            let Self(hangs) = *self;
+            if hangs { std::future::pending().await } else { panic!("the rebuild has a bug") }
+        }
+    }
+    for hangs in [false, true] {
+        let locks = LockClient::builder().url("memory:").max_hold(RUN * 3).build().unwrap();
+        let index = Arc::new(Slow::default());
+        after_change(locks.clone(), Broken(hangs));
+        sleep(RUN / 2).await;
+
+        index.data.store(1, SeqCst);
+        after_change(locks, Arc::clone(&index));
+        sleep(RUN * 10).await;
+
+        assert_eq!(index.built.load(SeqCst), 1, "hangs: {hangs}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

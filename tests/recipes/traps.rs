@@ -53,26 +53,50 @@ async fn nested_locks_deadlock_with_keys_unless_the_outermost_call_takes_all() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn retry_after_a_busy_lock_runs_only_if_min_hold_is_the_upper_attribute() {
+async fn retry_after_a_busy_second_lock_runs_only_if_min_hold_is_given_up() {
+    #[distributed_lock(key = "form", min_hold = "30s", guard = held, if_busy = Ok("duplicate"))]
+    async fn submit(gives_up: bool) -> Result<&'static str, LockError> {
+        save().await.inspect_err(|_| {
+            if gives_up {
+                held.give_up_min_hold();
+            }
+        })
+    }
     #[distributed_lock(key = "account")]
-    #[distributed_lock(key = "lower", min_hold = "30s", if_busy = Ok("duplicate"))]
-    async fn lower() -> Result<&'static str, LockError> {
+    async fn save() -> Result<&'static str, LockError> {
         Ok("done")
     }
-    #[distributed_lock(key = "upper", min_hold = "30s", if_busy = Ok("duplicate"))]
-    #[distributed_lock(key = "account")]
-    async fn upper() -> Result<&'static str, LockError> {
-        Ok("done")
-    }
-    let locks = LockClient::in_memory();
-    let guard = locks.lock(LockKey::literal("account")).acquire().await.unwrap();
-    assert!(locks.scope_default(lower()).await.unwrap_err().is_busy());
-    assert!(locks.scope_default(upper()).await.unwrap_err().is_busy());
-    guard.release().await.unwrap();
+    for (gives_up, retry) in [(false, "duplicate"), (true, "done")] {
+        let locks = LockClient::in_memory();
+        let guard = locks.lock(LockKey::literal("account")).acquire().await.unwrap();
+        assert!(locks.scope_default(submit(gives_up)).await.unwrap_err().is_busy());
+        guard.release().await.unwrap();
 
-    assert_eq!(locks.scope_default(lower()).await.unwrap(), "duplicate");
-    assert_eq!(locks.scope_default(upper()).await.unwrap(), "done");
-    assert_eq!(locks.scope_default(upper()).await.unwrap(), "duplicate");
+        assert_eq!(locks.scope_default(submit(gives_up)).await.unwrap(), retry);
+        assert_eq!(locks.scope_default(submit(gives_up)).await.unwrap(), "duplicate");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn repeat_behind_a_slow_call_is_skipped_only_if_min_hold_is_acquired_first() {
+    for (is_first, expected) in [(false, 2), (true, 1)] {
+        let (locks, runs) = (LockClient::in_memory(), Cell::new(0));
+        let form = || locks.lock(LockKey::literal("form")).min_hold(STEP * 5);
+        let account = || locks.lock(LockKey::literal("account"));
+        let slow = async || {
+            runs.set(runs.get() + 1);
+            sleep(STEP * 10).await;
+        };
+        let submit = async || {
+            let (outer, inner) = if is_first { (form(), account()) } else { (account(), form()) };
+            outer.run(|_| inner.run(|_| slow())).await
+        };
+
+        let (first, _repeat) = tokio::join!(submit(), sleep(STEP).then(|()| submit()));
+
+        first.unwrap().unwrap();
+        assert_eq!(runs.get(), expected);
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,4 +1,5 @@
-use std::{collections::HashMap, error::Error, time::Duration};
+use std::panic::AssertUnwindSafe;
+use std::{collections::HashMap, error::Error, future::Future, time::Duration};
 
 use distlock::{LockClient, lock_key, tasks::Closing};
 use futures_util::{FutureExt, future::join_all};
@@ -15,10 +16,22 @@ pub async fn consume<W: Future<Output = Outcome>>(
     work: impl Fn(String, Fields) -> W,
     closing: Closing,
 ) -> RedisResult<()> {
+    // With the default of 500 ms, a short pause of Redis would end every instance.
+    redis.set_response_timeout(Duration::from_secs(30));
+
+    // Create the group at every start, because Redis may have lost its data.
+    let mut create = cmd("XGROUP");
+    create.arg(&["CREATE", "events", "workers", "0", "MKSTREAM"]);
+    match create.exec_async(&mut redis).await {
+        // If the group exists, the answer is BUSYGROUP, or OOM from a Redis that is full.
+        Err(error) if matches!(error.code(), Some("BUSYGROUP" | "OOM")) => {}
+        created => created?,
+    }
+
     let handle = async |id: String, fields: Value| -> Outcome {
         let fields: Fields = from_redis_value(fields)?;
         let account = fields.get("account").ok_or("the message has no account")?;
-        locks.lock(lock_key!("account:<account>")).run(|_| work(id, fields)).await?
+        locks.lock(lock_key!("account:lock:<account>")).run(|_| work(id, fields)).await?
     };
     let mut cursor = "0".to_owned();
     while closing.clone().now_or_never().is_none() {
@@ -37,7 +50,8 @@ pub async fn consume<W: Future<Output = Outcome>>(
         }
 
         let calls = batch.into_iter().map(async |(id, fields)| {
-            if let Err(error) = handle(id.clone(), fields).await {
+            let outcome = AssertUnwindSafe(handle(id.clone(), fields)).catch_unwind().await;
+            if let Err(error) = outcome.unwrap_or_else(|_| Err("the work panicked".into())) {
                 tracing::warn!(id, %error, "the message will be delivered again");
                 return Ok(());
             }

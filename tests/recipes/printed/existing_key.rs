@@ -6,7 +6,7 @@ use distlock::{LockError, LockKey, distributed_lock};
     name = "capture",
     wait = "0s",
     max_hold = "30s",
-    on_lost = "signal" // Do not cancel a payment when its lock ends.
+    on_lost = "signal" // Do not cancel a payment when its lock ends. A route also needs `FinishLayer`.
 )]
 async fn capture(merchant: &str, payment: u64) -> Result<(), LockError> {
     tokio::task::yield_now().await; // Your call to the provider goes here.

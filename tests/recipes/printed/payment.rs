@@ -1,3 +1,5 @@
+use std::future::Future;
+
 use axum::extract::{Path, State};
 use axum::{Router, routing::post};
 use distlock::distributed_lock;

@@ -1,4 +1,6 @@
-use distlock::{LockClient, LockErrorKind, distributed_lock};
+use std::future::Future;
+
+use distlock::{LockClient, LockErrorKind, distributed_lock, tasks::finish};
 
 use super::service::Error;
 
@@ -11,11 +13,12 @@ pub trait Index: Send + Sync + 'static {
 /// Call this after you have committed a change. It returns immediately.
 pub fn after_change(locks: LockClient, index: impl Index) {
     // In a task of its own, the call keeps waiting when the request that made the change has ended.
-    tokio::spawn(async move {
+    // With `finish`, a shutdown waits for the task.
+    tokio::spawn(finish(async move {
         if let Err(error) = rebuild(&locks, &index).await {
             tracing::error!(?error, "the search index may be out of date");
         }
-    });
+    }));
 }
 
 #[distributed_lock(

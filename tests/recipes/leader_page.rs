@@ -1,0 +1,31 @@
+//! The leader that `leader.md` runs beside a server. `traps` shows why it runs inside `serve`.
+
+use testkit::http;
+
+use crate::instance::{LONG, until};
+use crate::pages::blocks;
+
+include!("printed/with_leader.rs");
+
+#[test]
+fn page_prints_the_code_that_runs() {
+    let printed = include_str!("printed/with_leader.rs");
+    assert_eq!(blocks("runtime/docs/leader.md", "rust,ignore"), [printed]);
+}
+
+#[tokio::test]
+async fn server_and_leader_run_together_and_end_at_the_signal() {
+    let locks = LockClient::in_memory();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let api = axum::serve(listener, Router::new().fallback(async || "ok"));
+    let leads = async || locks.holder(LockKey::literal("leader:relay")).await.unwrap().is_some();
+    let stop = async {
+        until("this instance leads", leads).await;
+        assert_eq!(http::fetch(address, http::get("/")).await.unwrap().status, 200);
+    };
+
+    locks.serve(stop, LONG, |closing| serve_and_relay(&locks, api, closing)).await.unwrap();
+
+    assert!(!leads().await);
+}
