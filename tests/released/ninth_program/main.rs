@@ -13,7 +13,7 @@ use axum::http::{Request, StatusCode};
 use axum::response::Response;
 use axum::routing::post;
 use distlock::layer::{LockLayer, Rejection};
-use distlock::{LockClient, LockError, distributed_lock};
+use distlock::{LockClient, LockError, LockKey, distributed_lock};
 use tower_service::Service;
 
 static LOCKS: LazyLock<LockClient> = LazyLock::new(LockClient::in_memory);
@@ -31,7 +31,7 @@ async fn function_returns_a_future_and_dereferences_its_client() {
 /// The response of `layer` while somebody else holds its key.
 async fn refusal(layer: impl FnOnce(LockLayer) -> LockLayer) -> Response {
     let locks = LockClient::in_memory();
-    let _held = locks.lock("sale").acquire().await.unwrap();
+    let _held = locks.lock(LockKey::literal("sale")).acquire().await.unwrap();
     let layer = layer(LockLayer::new(&locks, "sale").wait(std::time::Duration::ZERO));
     let mut app: Router = Router::new().route("/", post(async || ())).route_layer(layer);
     app.call(Request::post("/").body(Body::empty()).unwrap()).await.unwrap()
