@@ -18,6 +18,10 @@ pub(crate) fn builder(arguments: &StoreArguments) -> Result<LockClientBuilder, S
     Ok(LockClient::builder().url(url(arguments)?).max_key_bytes(COMMAND_KEY_BYTES))
 }
 
+pub(crate) fn is_quorum(locks: &LockClient) -> bool {
+    locks.address().starts_with("redlock:")
+}
+
 /// Warns of parameters that have no effect. The library only logs them, and the command has no log.
 pub(crate) fn warn_of_ignored(arguments: &StoreArguments, connected: Option<&LockClient>) {
     // They may be why connecting has failed. If building fails too, the caller reports that error.

@@ -4,6 +4,8 @@ use std::fmt;
 
 use super::store::Store;
 use crate::backend::memory::MemoryStore;
+#[cfg(feature = "redis")]
+use crate::backend::redis::RedisConfig;
 use crate::backend::toolkit::url::StoreUrl;
 
 /// One of the independent stores of a [quorum](crate::settings::LockClientBuilder::quorum): a URL,
@@ -77,7 +79,9 @@ pub(super) fn check(nodes: &[Store]) -> Result<(), String> {
             }
             #[cfg(feature = "redis")]
             (Store::Redis(one), Store::Redis(other)) => {
-                one.get_connection_info().addr() == other.get_connection_info().addr()
+                let (one, other) = (one.get_connection_info(), other.get_connection_info());
+                one.addr() == other.addr()
+                    && one.redis_settings().db() == other.redis_settings().db()
             }
             _ => false,
         };
@@ -89,6 +93,39 @@ pub(super) fn check(nodes: &[Store]) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+/// The numbers, from 1, of the first two nodes of a quorum that name one Redis server, as with two of
+/// its databases. Two different names for one server are not detected.
+#[cfg(feature = "redis")]
+pub(super) fn nodes_on_one_server(store: &Store) -> Option<(usize, usize)> {
+    let servers: Vec<_> = match store {
+        Store::Quorum(nodes) => nodes.iter().map(server_of).collect(),
+        Store::Url(url) if store.scheme() == "redlock" => {
+            let urls = node_urls(&mut StoreUrl::parse(url)?).ok()?;
+            urls.into_iter().map(|url| server_of(&Store::Url(url))).collect()
+        }
+        _ => return None,
+    };
+    servers.iter().enumerate().find_map(|(index, server)| {
+        let earlier = servers[..index].iter().position(|it| it.is_some() && it == server)?;
+        Some((earlier + 1, index + 1))
+    })
+}
+
+/// The host and port of a node that is a single Redis server, or the path of its socket. Sentinels do
+/// not count, because the same ones may watch several independent services.
+#[cfg(feature = "redis")]
+fn server_of(node: &Store) -> Option<String> {
+    let address = match node {
+        Store::Redis(client) => client.get_connection_info().addr().to_string(),
+        Store::Url(url) if node.is_one_redis() && !node.scheme().contains('-') => {
+            let settings = Default::default();
+            RedisConfig::read(&mut StoreUrl::parse(url)?, &settings).ok()?.endpoint.name()
+        }
+        _ => return None,
+    };
+    Some(address.to_ascii_lowercase())
 }
 
 /// Why a store with this scheme cannot be a node.

@@ -11,7 +11,7 @@ use super::name::Name;
 use super::overload::Refusals;
 #[cfg(feature = "tracing")]
 use super::spans;
-use crate::backend::{Cause, Lock, StoreError, StoreErrorKind, StoreWarning};
+use crate::backend::{Cause, Lock, StoreError, StoreErrorKind};
 use crate::error::{LockError, LockErrorKind};
 use crate::protocol::hold::Loss;
 
@@ -55,8 +55,10 @@ macro_rules! within_limit {
 // After `event!`, which it uses.
 mod calls;
 mod duties;
+mod setup;
 pub(crate) use self::calls::*;
 pub(crate) use self::duties::*;
+pub(crate) use self::setup::*;
 
 /// A hold has begun.
 #[inline]
@@ -364,80 +366,5 @@ pub(crate) fn retry_errors_ignored(name: &Name) {
              set wait to zero, or replace retry_errors with wait",
             "distlock.lock" = name
         );
-    }
-}
-
-/// The store's URL has parameters that nothing uses.
-pub(crate) fn ignored_parameters(address: &str, names: &str) {
-    event!(
-        WARN,
-        "parameters of the store's URL are ignored: remove them; settings of locks, such as wait, \
-         belong in the program",
-        "distlock.address" = address,
-        "distlock.parameters" = names
-    );
-}
-
-/// A PostgreSQL URL selects a schema, as those of tenants do, and nothing keeps their keys apart.
-pub(crate) fn schema_without_namespace(address: &str) {
-    event!(
-        WARN,
-        "the URL's search_path or schema does not separate locks, which all clients of the \
-         database share: give each tenant or application its own namespace, and stop all its \
-         instances before you change the namespace",
-        "distlock.address" = address
-    );
-}
-
-/// A namespace looks like another one, as after a file with CRLF line ends.
-pub(crate) fn odd_namespace(namespace: &str) {
-    event!(
-        ERROR,
-        "the namespace has invisible characters or outer white space, so its locks do not exclude \
-         those of instances that have it without them; to rename it, stop all instances first",
-        "distlock.namespace" = format!("{namespace:?}")
-    );
-}
-
-/// A setting of the store puts locks at risk.
-pub(crate) fn store_warning(warning: &StoreWarning) {
-    match warning {
-        StoreWarning::Evicts { address, policy } => {
-            event!(
-                WARN,
-                "the server may evict locks: when its memory is full, its maxmemory-policy lets it \
-                 delete keys that are held, and another owner can acquire one before its holder \
-                 notices. If the server is a cache, keep the locks on another server. Otherwise \
-                 use noeviction, with which every application's writes fail while the memory is \
-                 full",
-                "distlock.address" = address,
-                "distlock.policy" = policy
-            );
-        }
-        StoreWarning::PartOfCluster { address } => {
-            event!(
-                ERROR,
-                "the server is one node of a Redis Cluster, so locks whose keys belong to other \
-                 nodes will fail: write redis-cluster:// in the URL",
-                "distlock.address" = address
-            );
-        }
-        StoreWarning::TooFullToSubscribe { address } => {
-            event!(
-                WARN,
-                "the lock store is out of memory and refused a subscription to its notifications; \
-                 held locks are still renewed, but waiters poll until this process reconnects to \
-                 a store that has free memory",
-                "distlock.address" = address
-            );
-        }
-        StoreWarning::Setting { address, text } => {
-            event!(
-                WARN,
-                "the lock store needs an operator's attention",
-                "distlock.address" = address,
-                "distlock.reason" = text
-            );
-        }
     }
 }
