@@ -109,7 +109,9 @@ pub(super) async fn introduce(
         server.learn(Fact::Sharded);
     }
     // The keys of that question are spread over the slots, so a cluster of one shard passes.
-    if refusals.iter().any(|it| error::code(it) == "MOVED") && server.learn(Fact::Redirects) {
+    let is_moved = refusals.iter().any(|it| error::code(it) == "MOVED");
+    // A routed server is known to be part of a cluster, and its redirects are followed.
+    if is_moved && server.learn(Fact::Redirects) && !server.is_routed {
         server.warn(StoreWarning::PartOfCluster { address: Arc::clone(address) });
     }
     if greeting.is_active_replica && server.learn(Fact::ActiveReplica) {
