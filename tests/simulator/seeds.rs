@@ -38,6 +38,17 @@ fn every_call_is_served_that_the_store_has_capacity_for() {
     assert!(required > 10_000, "only {required} calls had to be served");
 }
 
+/// Each of these seeds has a lease of ten minutes or an hour.
+#[test]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
+fn no_rule_is_broken_with_long_leases() {
+    for store in [StoreKind::Memory, StoreKind::Redis] {
+        for run in (403..1_000).step_by(10).map(|seed| Run::new(seed, store)) {
+            assert!(run.play().breach.is_none(), "{}", run.explain());
+        }
+    }
+}
+
 /// In these runs a slot is freed just as a wait for it ends, in a process whose clock is slow.
 #[test]
 fn a_wait_that_ends_in_the_queue_for_slots_is_no_outage() {

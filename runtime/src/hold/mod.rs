@@ -122,6 +122,9 @@ impl Hold {
         if !settings.min_hold().is_zero() {
             hold = hold.with_min_hold(settings.min_hold(), settings.lease(), now);
         }
+        if client.tuning.renews_often {
+            hold = hold.renewing_often();
+        }
         if !lock.kind.is_exclusive() && client.capabilities.groups_by_renewal {
             hold = hold.renewing_soon(now);
         }

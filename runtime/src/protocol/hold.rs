@@ -91,6 +91,7 @@ pub(crate) struct HoldState {
     /// that the TTL in the store ends later.
     limit: Timestamp,
     renew_at: Timestamp,
+    renewals_per_lease: u8,
     failures: u8,
     renewing: bool,
     /// When `doubt` was last called, as after a lost connection. The next connection may lead to
@@ -134,6 +135,7 @@ impl HoldState {
             owes_min_hold: false,
             limit: max_hold_end - Duration::from_nanos(drift(granted.lease)),
             renew_at: now,
+            renewals_per_lease: RENEWALS_PER_LEASE,
             failures: 0,
             renewing: false,
             doubted_at: Timestamp::ZERO,
@@ -160,7 +162,7 @@ impl HoldState {
         self.min_hold_end = now + min_hold;
         self.set_lease(lease);
         self.limit = self.max_hold_end - Duration::from_nanos(drift(self.lease));
-        self.renew_at = self.renew_at.min(self.granted.sent_at + lease / RENEWALS_PER_LEASE);
+        self.renew_at = self.renew_at.min(self.granted.sent_at + self.interval(self.lease));
         self
     }
 
@@ -168,6 +170,15 @@ impl HoldState {
     #[must_use]
     pub(crate) fn renewing_soon(self, now: Timestamp) -> Self {
         Self { renew_at: self.renew_at.min(now + Duration::from_nanos(self.lease / 100)), ..self }
+    }
+
+    /// Renews after each tenth of the lease, for a holder that must stop well before its deadline. More
+    /// of the lease is then left when an outage begins.
+    #[must_use]
+    pub(crate) fn renewing_often(mut self) -> Self {
+        self.renewals_per_lease = 10;
+        self.renew_at = self.renew_at.min(self.granted.sent_at + self.interval(self.lease));
+        self
     }
 
     /// Makes the key stay until `end` at least. If the grant does not last that long, the next
@@ -207,6 +218,10 @@ impl HoldState {
             self.granted = renewed;
         }
         self.plan_renewal(renewed);
+        // This renewal does not settle a doubt that arose after it was sent.
+        if self.doubted_at > sent_at {
+            self.renew_at = self.renew_at.min(self.doubted_at);
+        }
     }
 
     /// Sets the time of the renewal that follows the `last` one.
@@ -216,9 +231,13 @@ impl HoldState {
         } else if self.deadline() >= self.limit {
             Timestamp::NEVER
         } else {
-            let after = last.lease.min(self.lease) / u64::from(RENEWALS_PER_LEASE);
-            last.sent_at + Duration::from_nanos(after)
+            last.sent_at + self.interval(last.lease.min(self.lease))
         };
+    }
+
+    /// The time between two renewals of `lease`, which is in nanoseconds.
+    fn interval(&self, lease: u64) -> Duration {
+        Duration::from_nanos(lease / u64::from(self.renewals_per_lease))
     }
 
     /// Sets the lease for future renewals.
@@ -236,7 +255,8 @@ impl HoldState {
         let left = self.deadline().since(now);
         let pause = (shortest * 2u32.pow(self.failures.min(3).into())).min(left / 4).max(shortest);
         self.failures = self.failures.saturating_add(1);
-        self.renew_at = now + pause;
+        // A holder that renews often has less time to wait for the store, so it retries more often too.
+        self.renew_at = now + pause.min(self.interval(self.lease) / 2).min(LONGEST_PAUSE);
     }
 
     /// Renews at once, because the store may now be another server that does not know this hold.
@@ -323,7 +343,11 @@ fn drift(lease: u64) -> u64 {
     lease / 100 + 2_000_000
 }
 
-const RENEWALS_PER_LEASE: u32 = 3;
+const RENEWALS_PER_LEASE: u8 = 3;
+
+/// The longest pause after a failed renewal. During that pause a hold notices neither a forced unlock
+/// nor a store that has lost it, so the pause must not grow with the lease.
+const LONGEST_PAUSE: Duration = Duration::from_millis(1_500);
 
 #[cfg(test)]
 mod tests {
@@ -437,6 +461,63 @@ mod tests {
         }
 
         assert!(hold.next_step() < at(9_200), "{:?}", hold.next_step());
+    }
+
+    #[test]
+    fn pause_after_a_failure_does_not_grow_with_a_long_lease() {
+        for hours in [1, 24] {
+            let granted = Granted::new(at(0), Duration::from_secs(hours * 3_600));
+            let (mut hold, mut now) = (HoldState::new(granted, at(0), None), at(0));
+            hold.doubt(now);
+            for _ in 0..10 {
+                assert_eq!(hold.step(now), HoldStep::Renew);
+                hold.failed(now);
+                now = now + millis(1_500);
+                assert_eq!(hold.next_step(), now);
+            }
+        }
+    }
+
+    /// The store confirms a renewal, and the lock is taken right afterwards. The notice of that can be
+    /// handled before the reply.
+    #[test]
+    fn doubt_during_a_renewal_is_not_settled_by_that_renewal() {
+        let mut hold = hold_from(at(0), None);
+        assert_eq!(hold.step(at(4_000)), HoldStep::Renew);
+
+        hold.doubt(at(4_001));
+        hold.renewed(at(4_000), LEASE);
+
+        assert_eq!(hold.step(at(4_002)), HoldStep::Renew);
+        hold.renewed(at(4_002), LEASE);
+        assert_eq!(hold.next_step(), at(4_002) + LEASE / 3);
+    }
+
+    /// The longest outage that a hold survives if it begins just before a renewal is due, and the
+    /// holder stops when only `reserve` is left.
+    fn longest_outage(mut hold: HoldState, reserve: Duration) -> Duration {
+        let (begins_at, stops_at) = (hold.next_step(), hold.deadline() - reserve);
+        let mut last_try = begins_at;
+        while hold.next_step() < stops_at {
+            last_try = hold.next_step();
+            assert_eq!(hold.step(last_try), HoldStep::Renew);
+            hold.failed(last_try);
+        }
+        last_try.since(begins_at)
+    }
+
+    /// The figures of the manual's page on outages.
+    #[test]
+    fn share_of_the_lease_that_an_outage_may_take_is_the_same_for_all_leases() {
+        for lease in [1, 6, 10, 30, 60, 3_600, 86_400].map(Duration::from_secs) {
+            let hold = HoldState::new(Granted::new(at(0), lease), at(0), None);
+
+            let library = longest_outage(hold.clone(), Duration::ZERO);
+            let command = longest_outage(hold.renewing_often(), lease / 3);
+
+            assert!(library > lease.mul_f64(0.63), "{library:?} of {lease:?}");
+            assert!(command > lease / 2, "{command:?} of {lease:?}");
+        }
     }
 
     #[test]

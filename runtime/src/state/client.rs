@@ -76,6 +76,8 @@ pub(crate) struct Tuning {
     pub(crate) leave_free: Duration,
     /// Whether the `LockClient` only looks at locks.
     pub(crate) is_read_only: bool,
+    /// Whether holds are renewed after each tenth of their lease, instead of each third.
+    pub(crate) renews_often: bool,
 }
 
 impl ClientState {

@@ -9,6 +9,23 @@ pub(crate) fn pause(failures: u32, first: Duration, cap: Duration, chance: Chanc
     full - chance.part_of(full / 2)
 }
 
+/// The pause before a release is sent again, after it has been sent `failures + 1` times.
+///
+/// `clean_for` is the time since the store first answered that the lock is gone, or zero. From then on
+/// the release is repeated only in case an unanswered acquire arrives late. That gets less likely with
+/// time, so the pause grows. It is capped, because the lock of such an acquire blocks its key until the
+/// next release.
+pub(crate) fn release_pause(failures: u32, clean_for: Duration, chance: Chance) -> Duration {
+    let cap = clean_for.clamp(RELEASE_PAUSE, Duration::from_secs(10));
+    pause(failures, FIRST_RELEASE_PAUSE, cap, chance)
+}
+
+/// The pause after the first release that has failed.
+pub(crate) const FIRST_RELEASE_PAUSE: Duration = Duration::from_millis(10);
+
+/// The longest pause between releases while the store may still have the lock.
+pub(crate) const RELEASE_PAUSE: Duration = Duration::from_secs(1);
+
 /// A random number from 0 to 1. State machines take it as an argument, so that tests can repeat
 /// their decisions.
 #[derive(Clone, Copy, Debug)]

@@ -47,6 +47,7 @@ struct Strike {
     process: usize,
     /// Whether the client can still renew its locks.
     is_mild: bool,
+    length: Duration,
 }
 
 impl Fault {
@@ -96,6 +97,16 @@ impl Faults {
         self.has_struck(process, |strike| strike.fault == Fault::Cut)
     }
 
+    /// Whether a connection of `process` may be dead without its knowledge.
+    pub(crate) fn has_silenced(&self, process: usize) -> bool {
+        self.has_struck(process, |strike| strike.fault == Fault::Silence)
+    }
+
+    /// The sum of the lengths of all faults.
+    pub(crate) fn total_length(&self) -> Duration {
+        self.strikes.borrow().iter().map(|strike| strike.length).sum()
+    }
+
     fn has_struck(&self, process: usize, counts: impl Fn(&Strike) -> bool) -> bool {
         let is_of_store = |it: &Strike| matches!(it.fault, Fault::Deletion | Fault::NoScripts);
         self.strikes
@@ -130,8 +141,13 @@ impl Faults {
     /// The store may be out of reach when a process starts.
     pub(crate) fn may_strike_at_start(&self, sim: &Simulation, process: usize) {
         if sim.plan.faults.contains(&Fault::Outage) && sim.dice.one_in(2) {
-            begin_outage(sim, process, self.begin(sim, Fault::Outage, process));
+            self.strike_with_outage(sim, process);
         }
+    }
+
+    /// Begins an outage of `process`, whatever the plan says.
+    pub(crate) fn strike_with_outage(&self, sim: &Simulation, process: usize) {
+        begin_outage(sim, process, self.begin(sim, Fault::Outage, process));
     }
 
     pub(crate) fn may_strike(&self, sim: &Simulation, id: ConnectionId, direction: Direction) {
@@ -189,7 +205,7 @@ impl Faults {
             Fault::Cut => sim.plan.leases[0] >= ms(3_000) && self.count() < 3,
             _ => false,
         };
-        self.strikes.borrow_mut().push(Strike { fault, process, is_mild });
+        self.strikes.borrow_mut().push(Strike { fault, process, is_mild, length: end - sim.now() });
         end
     }
 }

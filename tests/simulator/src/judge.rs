@@ -49,7 +49,8 @@ pub enum Rule {
     /// Without a fault, no call ends in `Backend`. Only a fault of the network makes the store
     /// unavailable: no distance does, no slow store, and no blocked or frozen client.
     NoBackend,
-    /// A client that can renew loses no lock, and notices in time if it is taken.
+    /// A client that can renew loses no lock, and notices in time if it is taken. Once the faults are
+    /// over, it notices a forced unlock within 2 s, however long its lease is.
     NoLoss,
     /// No task panics.
     NoPanic,
@@ -63,7 +64,8 @@ pub enum Rule {
     Order,
     /// No lock stays in the store for long after its living owner has had a use for it.
     Orphan,
-    /// The requests for a hold are bounded by its length.
+    /// The requests for a hold are bounded by its length, and by that of the faults. Once the faults
+    /// are over, a release is repeated only every few seconds.
     Requests,
     /// A run ends, and time moves on.
     Steps,
@@ -88,6 +90,8 @@ pub(crate) struct Judge {
     named: BTreeSet<Arc<str>>,
     /// The owners that have had a hold.
     pub(crate) former: BTreeSet<Arc<str>>,
+    /// While somebody wants to know, how many requests the store has executed for each owner.
+    pub(crate) requests: Option<BTreeMap<String, u32>>,
 }
 
 /// What is known of a key.
@@ -160,6 +164,7 @@ impl Judge {
             taken: BTreeSet::new(),
             named: BTreeSet::new(),
             former: BTreeSet::new(),
+            requests: None,
         }
     }
 
@@ -238,6 +243,9 @@ impl Judge {
         owners: impl Iterator<Item = &'a str>,
     ) {
         for owner in owners {
+            if let Some(requests) = &mut self.requests {
+                *requests.entry(owner.to_owned()).or_default() += 1;
+            }
             if let Some(hold) = self.holds.iter_mut().find(|hold| *hold.owner == *owner) {
                 hold.count_request(sim);
             }
@@ -466,9 +474,12 @@ impl Hold {
         let leases = (sim.now() - self.since).div_duration_f64(sim.plan.leases[0]);
         // A renewal that fails is repeated, on two connections.
         let for_each_lease = if sim.faults.has_spared(self.process) { 4.0 } else { 40.0 };
+        let for_each_lease = for_each_lease * if sim.plan.renews_often { 3.0 } else { 1.0 };
         // Tokens, extensions and confirmations, for each caller that the lock is passed to.
         let besides = 10.0 + 5.0 * (sim.plan.users + 2 * sim.faults.count() as usize) as f64;
-        let is_bounded = f64::from(self.requests) <= besides + for_each_lease * leases;
+        // However long its lease is, a renewal is retried every 1.5 s during a fault.
+        let retries = sim.faults.total_length().div_duration_f64(ms(1_500));
+        let is_bounded = f64::from(self.requests) <= besides + retries + for_each_lease * leases;
         let Self { owner, requests, since, .. } = self;
         let text = || format!("{requests} requests for {owner} in {:?}", sim.now() - *since);
         sim.require(is_bounded, Rule::Requests, text);

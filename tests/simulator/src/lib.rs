@@ -20,6 +20,7 @@ mod faults;
 mod judge;
 mod line;
 mod liveness;
+mod long_leases;
 mod mutants;
 mod nesting;
 mod network;

@@ -29,6 +29,8 @@ pub(crate) struct Plan {
     pub(crate) pace: Duration,
     /// Whether the clients' clocks lag behind the store's, by just less than they allow for.
     pub(crate) has_drift: bool,
+    /// Whether the clients renew after each tenth of a lease, as `distlock run` does.
+    pub(crate) renews_often: bool,
 }
 
 /// A part of the API.
@@ -66,7 +68,7 @@ pub(crate) enum Feature {
 pub(crate) struct Dice(RefCell<fastrand::Rng>);
 
 impl Plan {
-    pub(crate) fn draw(dice: &Dice) -> Self {
+    pub(crate) fn draw(seed: u64, dice: &Dice) -> Self {
         use Feature::*;
         let all = [
             Background,
@@ -99,6 +101,10 @@ impl Plan {
         let lease = || ms(dice.pick(&[100, 300, 1_000, 1_000, 3_000, 10_000, 30_000, 90_000]));
         let mut leases: Vec<_> = (0..dice.pick(&[1, 2, 2, 3])).map(|_| lease()).collect();
         leases.sort();
+        if let Some(long) = long_lease(seed) {
+            leases.pop();
+            leases.push(long);
+        }
         let claim = ms(dice.pick(&[50, 500, 500, 500, 2_000]));
         // The manual asks for a lease of ten round trips. A claim needs four.
         let latency = ms(dice.pick(&[0, 1, 1, 2, 5, 25, 50])).min(leases[0] / 20).min(claim / 8);
@@ -116,11 +122,22 @@ impl Plan {
             handoff: dice.pick(&[(1024, ms(20)), (1024, ms(20)), (3, ms(500)), (0, ms(0))]),
             latency: ms(latency.as_millis() as u64),
             has_drift: dice.one_in(4),
+            renews_often: seed % 7 == 4,
         }
     }
 
     pub(crate) fn has(&self, feature: Feature) -> bool {
         self.features.contains(&feature)
+    }
+
+    /// The lease of minutes or more, if the plan has one.
+    pub(crate) fn long_lease(&self) -> Option<Duration> {
+        self.leases.last().copied().filter(|lease| *lease >= TEN_MINUTES)
+    }
+
+    /// The time within which all users must have finished.
+    pub(crate) fn longest_run(&self) -> Duration {
+        HOUR.max(self.longest_lease() * 6)
     }
 
     /// Whether a process makes no call beside that of its one user, apart from those in bodies.
@@ -199,6 +216,15 @@ impl Dice {
         ms(self.0.borrow_mut().u64(..=limit.as_millis() as u64))
     }
 }
+
+/// One seed in ten has a long lease. The seed's number decides that, so that the quick tests, whose seeds
+/// are below 50, never have to play an hour.
+fn long_lease(seed: u64) -> Option<Duration> {
+    (seed % 10 == 3).then_some(if seed % 100 == 53 { HOUR } else { TEN_MINUTES })
+}
+
+const TEN_MINUTES: Duration = Duration::from_secs(600);
+const HOUR: Duration = Duration::from_secs(3_600);
 
 pub(crate) const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)

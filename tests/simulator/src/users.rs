@@ -16,6 +16,7 @@ use crate::busy;
 use crate::calls::{Call, Guarded};
 use crate::duties::{self, JOB, LEADER, Ticks};
 use crate::judge::{Rule, limit_of};
+use crate::long_leases::{self, LongHolds};
 use crate::nesting;
 use crate::plan::{Feature, ms};
 use crate::steps::{expect_no_trouble, maybe_drop, take_token, use_lock};
@@ -44,14 +45,17 @@ pub(crate) async fn direct() {
     let plan = &sim.plan;
     let (queue, ticks) = (Rc::new(Queue::default()), Rc::new(Ticks::default()));
     let (users_are_done, _) = watch::channel(false);
+    let long_holds = LongHolds::default();
     for process in 0..plan.processes {
         let builder = sim.store.borrow().builder().instance(format!("p{process}"));
         let builder = builder.claim_lease(plan.claim).local_handoff(plan.handoff.0, plan.handoff.1);
         let builder = builder.lease(sim.dice.pick(&plan.leases));
+        let builder = if plan.renews_often { builder.__renew_often() } else { builder };
         sim.clients.borrow_mut().push(builder.build().expect("the plan has valid settings"));
         sim.faults.may_strike_at_start(&sim, process);
         (0..plan.users)
             .for_each(|_| sim.spawn_user(process, use_locks(process, Rc::clone(&queue))));
+        long_holds.begin(process);
         if plan.has(Feature::Overload) {
             sim.spawn_user(process, overload(process));
         }
@@ -75,21 +79,25 @@ pub(crate) async fn direct() {
             spawn_duty(duties::serve_ticks(process, Rc::clone(&ticks)).boxed_local());
         }
     }
-    while living().any(|process| sim.has_users(process)) && sim.now() < LONGEST_RUN {
+    while living().any(|process| sim.has_users(process)) && sim.now() < plan.longest_run() {
         sleep(plan.pace.max(ms(200))).await;
     }
-    sim.require(sim.now() < LONGEST_RUN, Rule::Steps, || "a user has not finished".to_owned());
+    sim.require(sim.now() < plan.longest_run(), Rule::Steps, || {
+        "a user has not finished".to_owned()
+    });
     let has_server = ticks.drains.borrow().len() < plan.processes && !ticks.may_be_lost.get();
     if plan.has(Feature::Jobs) && has_server && sim.faults.is_calm() {
         duties::expect_all(&ticks);
     }
     users_are_done.send_replace(true);
     sim.faults.stop();
+    long_holds.expect_notice_of_unlock().await;
+    long_leases::expect_rare_releases().await;
     expect_nothing_left().await;
 }
 
 /// The processes that have not died.
-fn living() -> impl Iterator<Item = usize> {
+pub(crate) fn living() -> impl Iterator<Item = usize> {
     (0..sim().plan.processes).filter(|process| sim().tasks.is_alive(*process))
 }
 
@@ -230,8 +238,11 @@ async fn force_unlock(client: &LockClient) {
     let key = sim.dice.pick(&KEYS[..sim.plan.keys]);
     note!("unlocks {key} by force");
     // After a fault its requests may arrive at any time.
-    let lasts =
-        if sim.plan.faults.is_empty() { sim.plan.claim + sim.plan.grace() } else { LONGEST_RUN };
+    let lasts = if sim.plan.faults.is_empty() {
+        sim.plan.claim + sim.plan.grace()
+    } else {
+        sim.plan.longest_run()
+    };
     sim.judge.borrow_mut().key(key).forced_until = sim.now() + lasts;
     maybe_drop(async { expect_no_trouble(&client.force_unlock(LockKey::literal(key)).await) })
         .await;
@@ -282,7 +293,7 @@ async fn serve(process: usize, ticks: &Ticks) {
     sim.serves_until[process].set(begun_at + tenth * 8);
     let server = async |closing: Closing| {
         closing.await;
-        sleep(if dice.one_in(4) { LONGEST_RUN } else { plan.time(dice, plan.pace) }).await;
+        sleep(if dice.one_in(4) { plan.longest_run() } else { plan.time(dice, plan.pace) }).await;
         if dice.one_in(4) { Err("the listener broke") } else { Ok(()) }
     };
     let outcome = client.serve(async {}, tenth * 10, server).await;
@@ -319,7 +330,8 @@ async fn expect_nothing_left() {
     let mut end = kept_until.unwrap_or_default().max(sim.now()) + plan.grace() * 2;
     if !sim.faults.is_calm() {
         // A place in a queue lasts for 15 s. A tick's claim is released until it has ended.
-        let longest = if plan.has(Feature::Jobs) { ms(320_000) } else { plan.longest_lease() };
+        let claim = if plan.has(Feature::Jobs) { ms(320_000) } else { Duration::ZERO };
+        let longest = claim.max(plan.longest_lease());
         end = end.max(sim.faults.last_end()) + longest * 2 + ms(20_000);
     }
     note!("all users are done");
@@ -371,5 +383,3 @@ impl Queue {
 }
 
 pub(crate) const KEYS: [&str; 3] = ["a", "b", "c"];
-
-const LONGEST_RUN: Duration = Duration::from_secs(3_600);

@@ -9,7 +9,7 @@ use std::task::Waker;
 use std::time::Duration;
 
 use distlock::__simulator::{Action, ClientSnapshot, Line, World, set_world};
-use distlock::LockClient;
+use distlock::{LockClient, LockGuard};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use redis::aio::AsyncStream;
@@ -41,6 +41,8 @@ pub(crate) struct Simulation {
     pub(crate) serves_until: Vec<Cell<Duration>>,
     /// The guards that wait for a body to use them.
     pub(crate) spare_guards: RefCell<Vec<Guarded>>,
+    /// Guards that are kept until the run has ended, because their process has died.
+    pub(crate) guards_of_dead: RefCell<Vec<LockGuard>>,
     /// Each unfinished task of a user has a clone of its process's entry.
     users: Vec<Rc<()>>,
     start: Instant,
@@ -72,7 +74,7 @@ impl Simulation {
         let runtime = runtime.expect("a runtime without I/O needs nothing of the system");
         let context = runtime.enter();
         let dice = Dice::new(run.seed);
-        let plan = Plan::draw(&dice);
+        let plan = Plan::draw(run.seed, &dice);
         let sim = Rc::new(Self {
             tasks: Tasks::default(),
             network: Network::default(),
@@ -83,6 +85,7 @@ impl Simulation {
             stopping: RefCell::default(),
             serves_until: vec![Cell::default(); plan.processes],
             spare_guards: RefCell::default(),
+            guards_of_dead: RefCell::default(),
             users: (0..plan.processes).map(|_| Rc::default()).collect(),
             start: Instant::now(),
             now: Cell::default(),
@@ -106,6 +109,7 @@ impl Simulation {
         // What is dropped here may still send requests and start tasks.
         sim.clients.take();
         sim.spare_guards.take();
+        sim.guards_of_dead.take();
         while sim.tasks.clear() | sim.network.clear() {}
         drop(context);
         drop(runtime);

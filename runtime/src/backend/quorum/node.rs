@@ -164,7 +164,8 @@ impl DeleteTask {
                 continue;
             };
             if self.taken.is_empty() {
-                sleep(next.since(now)).await;
+                // Nothing wakes this task for a new delete, which must not wait out a long pause.
+                sleep(next.since(now).min(backoff::RELEASE_PAUSE)).await;
                 continue;
             }
             self.send().await;

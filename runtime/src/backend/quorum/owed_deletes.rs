@@ -4,7 +4,6 @@
 //! are never more of them than requests that the node left unanswered within one lease.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use super::ballot::Ballot;
 use crate::util::backoff::{self, Chance};
@@ -28,6 +27,8 @@ pub(super) struct OwedDelete {
     sent_at: Timestamp,
     /// Whether, at `sent_at`, no request could still set the value.
     certain: bool,
+    /// Since when the node has answered every delete.
+    clean_since: Option<Timestamp>,
 }
 
 impl OwedDeletes {
@@ -37,8 +38,15 @@ impl OwedDeletes {
             return;
         }
         let until = ballot.state().until(now);
-        let owed =
-            OwedDelete { ballot, until, due: now, failures: 0, sent_at: now, certain: false };
+        let owed = OwedDelete {
+            ballot,
+            until,
+            due: now,
+            failures: 0,
+            sent_at: now,
+            certain: false,
+            clean_since: None,
+        };
         self.owed.push(owed);
     }
 
@@ -85,7 +93,9 @@ impl OwedDelete {
         if self.sent_at >= self.until {
             return true;
         }
-        let pause = backoff::pause(self.failures, FIRST_PAUSE, LONGEST_PAUSE, chance);
+        self.clean_since = answered.then(|| self.clean_since.unwrap_or(now));
+        let clean_for = now.since(self.clean_since.unwrap_or(now));
+        let pause = backoff::release_pause(self.failures, clean_for, chance);
         self.failures = self.failures.saturating_add(1);
         // The last retry is sent at `until`, so that it catches any value that was set late.
         self.due = (now + pause).min(self.until.max(now));
@@ -94,11 +104,11 @@ impl OwedDelete {
 }
 
 const LARGEST_BATCH: usize = 64;
-const FIRST_PAUSE: Duration = Duration::from_millis(10);
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::super::ballot::Ballots;
     use super::*;
     use crate::backend::Lock;
@@ -145,6 +155,19 @@ mod tests {
         let (sent, took) = collect(owed_deletes);
         assert_eq!(took, LEASE);
         assert!((5..30).contains(&sent), "{sent}");
+    }
+
+    #[test]
+    fn a_node_that_answers_is_asked_only_every_ten_seconds_during_a_long_lease() {
+        let hour = Duration::from_secs(3_600);
+        let owed_deletes = owed(|ballot| {
+            ballot.state().answered(0, false);
+            assert!(ballot.state().begin(0, hour));
+            ballot.state().unanswered(0, T0);
+        });
+        let (sent, took) = collect(owed_deletes);
+        assert_eq!(took, hour);
+        assert!((360..380).contains(&sent), "{sent}");
     }
 
     #[test]

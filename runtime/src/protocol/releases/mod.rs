@@ -41,9 +41,9 @@ struct Pending<C> {
     /// When it was last sent.
     sent_at: Option<Timestamp>,
     failures: u32,
-    /// Whether the store's last reply leaves nothing to release. The release is still repeated, in
+    /// Since when the store's replies leave nothing to release. The release is still repeated, in
     /// case an earlier request takes effect late.
-    nothing_left: bool,
+    clean_since: Option<Timestamp>,
     due: Timestamp,
 }
 
@@ -124,7 +124,7 @@ impl<C: Clone> Releases<C> {
         let id = self.next_id;
         self.next_id += 1;
         let mut pending =
-            Pending { release, sent_at, failures: 0, nothing_left: false, due: Timestamp::NEVER };
+            Pending { release, sent_at, failures: 0, clean_since: None, due: Timestamp::NEVER };
         self.due.set(&mut pending.due, id, due);
         self.pending.insert(id, pending);
         id
@@ -187,12 +187,15 @@ impl<C: Clone> Releases<C> {
             self.settled_at = now;
             return;
         }
-        pending.nothing_left |= reply.is_ok();
+        if reply.is_ok() {
+            pending.clean_since.get_or_insert(now);
+        }
         if matches!(settled_by, SettledBy::AnswerOn(_)) {
             // The caller's channel did not reply: use the driver's from now on.
             *settled_by = SettledBy::Finding;
         }
-        let pause = backoff::pause(pending.failures, FIRST_PAUSE, LONGEST_PAUSE, chance);
+        let clean_for = now.since(pending.clean_since.unwrap_or(now));
+        let pause = backoff::release_pause(pending.failures, clean_for, chance);
         pending.failures = pending.failures.saturating_add(1);
         // The last retry is sent when the lease ends, after all earlier requests have taken effect.
         self.due.set(&mut pending.due, id, (now + pause).min(until.max(now)));
@@ -226,9 +229,9 @@ impl<C: Clone> Releases<C> {
 
     /// Retries pending releases soon: the store may be reachable again, or be another server.
     pub(crate) fn interrupted(&mut self, now: Timestamp, chance: Chance) {
-        let soon = now + chance.part_of(FIRST_PAUSE);
+        let soon = now + chance.part_of(backoff::FIRST_RELEASE_PAUSE);
         for (id, pending) in &mut self.pending {
-            pending.nothing_left = false;
+            pending.clean_since = None;
             // A release that is in flight is scheduled again by its answer.
             if pending.due > soon && pending.due != Timestamp::NEVER {
                 self.due.set(&mut pending.due, *id, soon);
@@ -261,12 +264,12 @@ impl<C: Clone> Releases<C> {
 
     /// Whether the store's last replies show that none of these locks is left.
     pub(crate) fn is_quiet(&self) -> bool {
-        self.pending.values().all(|pending| pending.nothing_left)
+        self.pending.values().all(|pending| pending.clean_since.is_some())
     }
 
     /// The keys of the locks that may be left in the store.
     pub(crate) fn unsettled_keys(&self) -> impl Iterator<Item = &Arc<str>> {
-        let unsettled = self.pending.values().filter(|pending| !pending.nothing_left);
+        let unsettled = self.pending.values().filter(|pending| pending.clean_since.is_none());
         unsettled.map(|pending| &pending.release.lock.key)
     }
 
@@ -304,5 +307,3 @@ const DIRECT_REPLY_WITHIN: Duration = Duration::from_millis(100);
 /// A release is postponed for one to two times this: long enough for a busy process to batch
 /// several, and short enough for other processes that want the lock.
 const BATCH_WINDOW: Duration = Duration::from_millis(1);
-const FIRST_PAUSE: Duration = Duration::from_millis(10);
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);

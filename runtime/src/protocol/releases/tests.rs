@@ -98,6 +98,36 @@ fn release_is_sent_a_last_time_when_the_lease_has_ended() {
     assert_eq!((last_sent_at, releases.pending.len()), (Some(END), 0));
 }
 
+/// The pauses, in whole seconds, after each of `count` sends that get `reply`.
+fn pauses(
+    releases: &mut Releases<()>,
+    now: &mut Timestamp,
+    count: usize,
+    reply: &StoreResult<Released>,
+) -> Vec<u64> {
+    let pause = |_| {
+        let id = sent(releases, *now).unwrap();
+        releases.answered(id, reply, *now, Chance::fixed(0.0));
+        let sent_at = mem::replace(now, releases.next_due());
+        now.since(sent_at).as_secs()
+    };
+    (0..count).map(pause).collect()
+}
+
+#[test]
+fn pause_grows_to_ten_seconds_only_while_the_store_answers_that_nothing_is_left() {
+    let (lock, hour) = (Lock::new("k".into(), "test/1".into()), Duration::from_secs(3_600));
+    let (mut releases, mut now) = (Releases::new(), Timestamp::ZERO);
+    releases.add(Release::new(lock, SettledBy::Time, now + hour));
+    let (silence, gone) = (Err(StoreError::unavailable("cut")), Ok(Released::Gone));
+
+    assert_eq!(pauses(&mut releases, &mut now, 20, &silence)[16..], [1; 4]);
+    assert_eq!(pauses(&mut releases, &mut now, 8, &gone), [1, 1, 2, 4, 8, 10, 10, 10]);
+
+    releases.interrupted(now, Chance::fixed(0.0));
+    assert_eq!(pauses(&mut releases, &mut now, 3, &gone), [1, 1, 2]);
+}
+
 #[test]
 fn release_that_got_no_answer_is_sent_again_when_the_store_is_back() {
     let mut releases = uncertain();
@@ -110,7 +140,7 @@ fn release_that_got_no_answer_is_sent_again_when_the_store_is_back() {
         releases.answered(id, &Err(failed), now, Chance::fixed(1.0));
         now = releases.next_due();
     }
-    let now = now - LONGEST_PAUSE / 2;
+    let now = now - backoff::RELEASE_PAUSE / 2;
     assert_eq!(sent(&mut releases, now), None);
 
     releases.interrupted(now, Chance::fixed(0.0));

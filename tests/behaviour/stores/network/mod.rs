@@ -2,6 +2,7 @@
 
 mod connections;
 mod heirs;
+mod long_leases;
 mod messages;
 mod outages;
 mod refusals;

@@ -1,0 +1,54 @@
+//! An outage while locks have a lease of an hour. No pause may grow with the lease.
+
+use std::time::Duration;
+
+use testkit::eventually;
+use tokio::time::{sleep, timeout};
+
+use super::Scene;
+use crate::common::{LONG, LockText, SLACK, SOON, literal, ms};
+
+const HOUR: Duration = Duration::from_secs(3_600);
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn holder_notices_a_forced_unlock_soon_after_an_outage() {
+    let scene = Scene::new();
+    let client = scene.patient().connect().await.unwrap();
+    let guard = client.on(&scene.key).lease(HOUR).acquire().await.unwrap();
+    scene.proxy.refuse();
+    scene.proxy.cut();
+    let has_failed = async || client.stats().locks.iter().any(|it| it.failed_renewals > 0);
+    eventually("a renewal has failed", SOON, has_failed).await;
+    scene.proxy.heal();
+
+    assert!(scene.direct().force_unlock(literal(&scene.key)).await.unwrap().was_held());
+
+    // A fiftieth of the lease would be 72 s.
+    timeout(ms(2_000) + SOON, guard.lost()).await.expect("the holder notices");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
+async fn release_is_repeated_rarely_and_still_removes_the_lock_of_a_late_acquire() {
+    let scene = Scene::new();
+    let client = scene.client().await;
+    let gate = scene.proxy.hold_next_request(testkit::acquire_command());
+    // The first acquire times out, and the second one gets the lock.
+    client.on(&scene.key).lease(HOUR).wait(LONG).run(async |_| ()).await.unwrap();
+    gate.reached().await;
+    let releases = || scene.proxy.requests().iter().filter(|it| it.contains(&scene.key)).count();
+    // The pauses reach their limit in this time.
+    sleep(ms(25_000)).await;
+    let before = releases();
+    sleep(ms(30_000)).await;
+    let repeated = releases() - before;
+    assert!((2..=10).contains(&repeated), "{repeated} releases in 30 s");
+
+    let log = testkit::CommandLog::start(&scene.server);
+    gate.open();
+
+    let is_acquire = |line: &str| line.contains(&scene.key) && line.contains("3600000");
+    eventually("the acquire has arrived", SOON, async || log.has(is_acquire)).await;
+    eventually("its lock is removed", ms(10_000) + SLACK, async || scene.owner().await.is_none())
+        .await;
+}

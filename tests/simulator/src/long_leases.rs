@@ -1,0 +1,104 @@
+//! What must hold once the faults are over, in a run with a lease of minutes or hours.
+//!
+//! The other rules measure time in leases. They would accept a pause of a minute here, and a request
+//! every second for an hour.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use distlock::{LockGuard, LockKey};
+use tokio::sync::oneshot;
+use tokio::time::sleep;
+
+use crate::judge::Rule;
+use crate::plan::{Feature, ms};
+use crate::tasks::Thread;
+use crate::users::living;
+use crate::world::{note, sim};
+
+/// For each process, a lock that it holds throughout the faults, on a key that no other call uses.
+#[derive(Default)]
+pub(crate) struct LongHolds(Rc<RefCell<BTreeMap<usize, LockGuard>>>);
+
+impl LongHolds {
+    /// Lets `process` take its lock, if the plan has a long lease.
+    pub(crate) fn begin(&self, process: usize) {
+        let (sim, guards) = (sim(), Rc::clone(&self.0));
+        // A shutdown would end the hold.
+        let lease = sim.plan.long_lease().filter(|_| !sim.plan.has(Feature::Shutdown));
+        let Some(lease) = lease else { return };
+        let request = sim.client(process).lock(key_of(process)).lease(lease).wait(ms(30_000));
+        sim.spawn_user(process, async move {
+            // A fault may keep it from getting the lock.
+            if let Ok(guard) = request.acquire().await {
+                guards.borrow_mut().insert(process, guard);
+            }
+        });
+    }
+
+    /// Takes each lock away by force, and checks that its holder notices in time.
+    pub(crate) async fn expect_notice_of_unlock(self) {
+        let sim = sim();
+        if self.0.borrow().is_empty() {
+            return;
+        }
+        // Faults strike at messages, and these holds send few. So they get an outage of their own.
+        for process in living().filter(|_| sim.dice.one_in(2)) {
+            sim.faults.strike_with_outage(&sim, process);
+        }
+        // An attempt to connect that began during a fault has timed out after a second.
+        sleep_until_after_faults(ms(1_000) + sim.dice.up_to(ms(8_000))).await;
+        for process in living() {
+            let Some(guard) = self.0.borrow_mut().remove(&process) else { continue };
+            let (done, is_done) = oneshot::channel::<()>();
+            sim.tasks.spawn(Some(Thread::callers(process)), async move {
+                unlock_and_expect_notice(process, guard).await;
+                drop(done);
+            });
+            is_done.await.expect_err("the task sends nothing");
+        }
+        // The guard of a dead process must not release its lock.
+        self.0.take().into_values().for_each(|guard| sim.guards_of_dead.borrow_mut().push(guard));
+    }
+}
+
+async fn unlock_and_expect_notice(process: usize, guard: LockGuard) {
+    let sim = sim();
+    note!("unlocks {} by force", guard.key());
+    let unlocked = sim.client(process).force_unlock(key_of(process)).await;
+    sleep(ms(2_000) + sim.plan.grace()).await;
+    // No heartbeat finds a connection that has died silently.
+    let is_excused = sim.faults.has_silenced(process) || !unlocked.is_ok_and(|it| it.was_held());
+    sim.require(guard.is_lost() || is_excused, Rule::NoLoss, || {
+        format!("{} has not noticed the forced unlock after the faults", guard.owner())
+    });
+}
+
+/// Checks that the releases which the faults have left are repeated only every 5 to 10 s.
+pub(crate) async fn expect_rare_releases() {
+    let sim = sim();
+    if sim.plan.long_lease().is_none() || sim.faults.is_calm() {
+        return;
+    }
+    // Dead connections are found in this time, and the pauses reach their limit.
+    sleep_until_after_faults(ms(60_000)).await;
+    sim.judge.borrow_mut().requests = Some(BTreeMap::new());
+    sleep(ms(60_000)).await;
+    let requests = sim.judge.borrow_mut().requests.take().unwrap_or_default();
+    for (owner, count) in requests {
+        let text = || format!("{count} requests for {owner} in a minute, long after the faults");
+        // The last retry, at the end of the lease, comes on top.
+        sim.require(count <= 60 / 5 + 2, Rule::Requests, text);
+    }
+}
+
+async fn sleep_until_after_faults(margin: Duration) {
+    let sim = sim();
+    sleep(sim.faults.last_end().saturating_sub(sim.now()) + margin).await;
+}
+
+fn key_of(process: usize) -> LockKey {
+    LockKey::literal(format!("long:{process}"))
+}
