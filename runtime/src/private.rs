@@ -22,6 +22,7 @@ pub use core::time::Duration;
 #[cfg(feature = "macros")]
 pub use distlock_macros::{distributed_lock, lock_key, lock_template};
 
+pub use crate::backend::Expiry;
 #[cfg(feature = "mysql")]
 pub use crate::backend::mysql::MysqlSession;
 #[cfg(feature = "postgres")]

@@ -20,4 +20,5 @@ pub(crate) mod toolkit;
 #[cfg(feature = "zookeeper")]
 pub(crate) mod zookeeper;
 
+pub use self::interface::Expiry;
 pub(crate) use self::interface::*;

@@ -241,6 +241,20 @@ impl LockClient {
         &self.0.address
     }
 
+    /// Fails if the store cannot honour `settings`. A read-only client passes, since it takes no locks.
+    #[cfg(feature = "tower")]
+    pub(crate) fn check_against_store(&self, settings: Settings) -> Result<(), LockError> {
+        let state = &self.0.state;
+        if state.tuning.is_read_only { Ok(()) } else { state.adapt(settings).map(drop) }
+    }
+
+    /// For `distlock run`: how a lock ends in this store if it is not renewed.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn __expiry(&self) -> crate::backend::Expiry {
+        self.0.state.capabilities.expiry
+    }
+
     /// For `distlock doctor`: the parameters of the URL that nothing uses.
     #[doc(hidden)]
     #[must_use]

@@ -90,7 +90,15 @@ impl LayerSettings {
     pub(crate) fn check(&self) -> Result<(), LockError> {
         // A function's keys may bring options of their own, which are unknown before a request.
         let key = KeyBuilder::new("check").options(self.key.options()).finish();
-        self.client.lock(key).options(self.options.clone()).settings().map(|_| ())
+        let of_request = self.client.lock(key).options(self.options.clone()).settings()?;
+        if !self.is_enabled {
+            return Ok(());
+        }
+        self.client.check_against_store(match self.key {
+            KeySource::Template(_) => of_request,
+            // Those options override the client's defaults, so only the layer's own are certain.
+            KeySource::Function(_) => self.options.resolve_alone()?,
+        })
     }
 
     pub(crate) fn check_path(&self, path: &str) -> Result<(), LockError> {

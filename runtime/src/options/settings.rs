@@ -18,6 +18,14 @@ impl LockOptions {
         Ok(Settings { sets_wait: false, pairs: Pairs::NONE, is_checked: true, ..settings })
     }
 
+    /// The settings of a call that has only these options, on a client with the defaults.
+    #[cfg(feature = "tower")]
+    pub(crate) fn resolve_alone(&self) -> Result<Settings, LockError> {
+        let mut settings = self.resolve()?;
+        settings.resolve(Capacity::ONE)?;
+        Ok(settings)
+    }
+
     /// Whether two of `all` set different values of `min_hold`.
     pub(crate) fn differ_in_min_hold<'a>(all: impl Iterator<Item = &'a Self>) -> bool {
         let mut min_holds = all.filter_map(|options| options.min_hold);

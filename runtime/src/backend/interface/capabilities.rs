@@ -33,20 +33,17 @@ pub(crate) type Support = Result<(), &'static str>;
 
 /// How a hold ends if it is never released.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(clippy::enum_variant_names, reason = "a hold ends with something")]
-pub(crate) enum Expiry {
+pub enum Expiry {
     /// The hold ends when its lease expires without a renewal.
     WithLease,
     /// The hold ends with this process, regardless of the lease. The driver renews nothing, but
     /// releases holds that exceed their `max_hold`. The store calls
-    /// [`interrupted`](super::Events::interrupted) if a hold may have been lost anyway.
-    #[cfg_attr(not(all(feature = "file", target_os = "linux")), allow(dead_code))]
+    /// `Events::interrupted` if a hold may have been lost anyway.
     WithProcess,
     /// The hold ends when the store notices that this process is gone, regardless of the lease.
     /// Each reply proves that all holds of the process last for this duration from the time of the
     /// request. The driver renews holds to get such replies, and releases holds that exceed their
     /// `max_hold`.
-    #[cfg_attr(not(feature = "zookeeper"), allow(dead_code))]
     WithSession(Duration),
 }
 

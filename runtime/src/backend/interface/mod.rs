@@ -61,7 +61,8 @@ mod requests;
 pub(crate) mod roll_call;
 pub(crate) mod slots;
 
-pub(crate) use self::capabilities::{Capabilities, Expiry};
+pub(crate) use self::capabilities::Capabilities;
+pub use self::capabilities::Expiry;
 pub(crate) use self::error::{Cause, StoreError, StoreErrorKind, StoreResult};
 pub(crate) use self::requests::{
     Acquired, BoxFuture, Contended, Freed, Holder, Issued, ListPage, Lock, Occupancy, Released,
