@@ -11,12 +11,14 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::{sleep, timeout};
 
 use super::job::Job;
-use super::lock::{Lock, Patience, acquire_or_join, until_at_risk, with_notice_if_slow};
+use super::lock::{Lock, Patience, acquire_or_join, with_notice_if_slow};
 use super::names::FRONT;
 use super::nested::variables;
 use super::outcome::{Outcome, StatusFile};
 use super::processes::is_stopped;
+use super::risk::{AFTER_LOSS, granted_lease, until_at_risk};
 use super::signals::{self, NOTICE, Received, STOPPED, stopping};
+use super::unreleased;
 use crate::args::{RunArguments, StoreArguments};
 use crate::exit;
 use crate::say::say;
@@ -28,6 +30,8 @@ struct Keeper<'a> {
     signals: UnboundedReceiver<Received>,
     /// Whether the front was sent `STOPPED` and has not replied with SIGCONT yet.
     is_front_told: bool,
+    /// The owner of the lock, if that was still held when the release was sent.
+    released_owner: Option<String>,
 }
 
 pub(super) fn run(store: &StoreArguments, options: &RunArguments) -> u8 {
@@ -36,7 +40,7 @@ pub(super) fn run(store: &StoreArguments, options: &RunArguments) -> u8 {
     let _ = stopping().thread_block();
     let prepared = prepare().and_then(|(front, signals)| {
         let status = StatusFile::create(options.status.as_deref())?;
-        Ok((Keeper { options, front, signals, is_front_told: false }, status))
+        Ok((Keeper { options, front, signals, is_front_told: false, released_owner: None }, status))
     });
     let (mut keeper, mut status) = match prepared {
         Ok(prepared) => prepared,
@@ -88,7 +92,14 @@ impl Keeper<'_> {
         locks.listen();
         let outcome = self.run_on(&locks, patience).await;
         // A cancelled request may still acquire the lock, which must then be released.
-        let _ = locks.shutdown(Duration::from_secs(1)).await;
+        let is_confirmed = locks.shutdown(Duration::from_secs(1)).await.is_ok();
+        // Under `--min-hold` the key is meant to stay, and an unlock would let the job run again.
+        if let Some(owner) = &self.released_owner
+            && !is_confirmed
+            && self.options.min_hold.is_none()
+        {
+            unreleased::report(&locks, store, self.options, owner);
+        }
         outcome
     }
 
@@ -104,7 +115,8 @@ impl Keeper<'_> {
             say(error);
             Outcome::Failed
         })?;
-        let connecting = builder.instance(instance).wait(patience.for_store()).connect();
+        let connecting =
+            builder.instance(instance).wait(patience.for_store()).__renew_often().connect();
         let connecting =
             with_notice_if_slow(connecting, async || say("waiting for the store to answer"));
         tokio::select! {
@@ -130,11 +142,12 @@ impl Keeper<'_> {
             Ok(lock) => lock,
             Err(outcome) => return outcome,
         };
-        let outcome = self.run_under(&lock).await;
+        let outcome = self.run_under(&lock, granted_lease(locks, self.options.lease)).await;
         let Some(guard) = lock.own else { return outcome };
         if matches!(outcome, Outcome::NotExecutable | Outcome::NotFound | Outcome::Interrupted(_)) {
             guard.give_up_min_hold();
         }
+        self.released_owner = (!guard.is_lost()).then(|| guard.owner().to_owned());
         match guard.release().await {
             Err(error) if matches!(outcome, Outcome::Exited(_) | Outcome::Killed(_)) => {
                 say(format_args!("{error}; the command has {outcome}"));
@@ -144,7 +157,7 @@ impl Keeper<'_> {
         }
     }
 
-    async fn run_under(&mut self, lock: &Lock) -> Outcome {
+    async fn run_under(&mut self, lock: &Lock, lease: Duration) -> Outcome {
         // Ask the front whether to start. It forwards earlier signals first, and cannot reply while
         // stopped.
         let _ = kill(self.front, NOTICE);
@@ -169,7 +182,7 @@ impl Keeper<'_> {
             Err(outcome) => return outcome,
         };
         let _ = kill(self.front, NOTICE);
-        self.supervise(&mut job, lock.own.as_ref()).await
+        self.supervise(&mut job, lock.own.as_ref(), lease).await
     }
 
     /// Waits until the front allows the start. Returns the signal if one ends the run first.
@@ -185,8 +198,12 @@ impl Keeper<'_> {
     }
 
     /// Supervises the job until all of its processes have exited.
-    async fn supervise(&mut self, job: &mut Job, lock: Option<&LockGuard>) -> Outcome {
-        let lease = self.options.lease;
+    async fn supervise(
+        &mut self,
+        job: &mut Job,
+        lock: Option<&LockGuard>,
+        lease: Duration,
+    ) -> Outcome {
         let mut is_lost = false;
         let mut kill_at: Option<Instant> = None;
         let mut has_reported_leftovers = false;
@@ -204,6 +221,10 @@ impl Keeper<'_> {
             if kill_at.is_none() && is_orphaned(self.front) {
                 job.signal(Signal::SIGTERM);
                 kill_at = Some(Instant::now() + lease / 3);
+            }
+            // The time to exit is a part of the lease, and may be minutes. A loss ends it early.
+            if is_lost && lock.is_some_and(|guard| guard.is_lost()) {
+                kill_at = kill_at.map(|at| at.min(Instant::now() + AFTER_LOSS));
             }
             let left = kill_at.map(|at| at.saturating_duration_since(Instant::now()));
             if left.is_some_and(|left| left.is_zero()) {

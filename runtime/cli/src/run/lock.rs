@@ -1,11 +1,10 @@
-//! Acquires the lock for a command, and detects early that it may be lost.
+//! Acquires the lock for a command.
 
-use std::future::pending;
 use std::io::{IsTerminal, stderr};
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
-use distlock::{HeldLock, LockClient, LockError, LockErrorKind, LockGuard, LockKey, LockRequest};
+use distlock::{LockClient, LockError, LockErrorKind, LockGuard, LockKey, LockRequest};
 use tokio::time::{sleep, timeout};
 
 use super::nested::{Joined, Outer, join};
@@ -206,26 +205,6 @@ async fn report_holder(locks: &LockClient, key: &str) {
     }
 }
 
-/// Waits until the lock is lost or its renewal is overdue. Returns how long the command has to
-/// exit.
-pub(super) async fn until_at_risk(lock: Option<&HeldLock>, lease: Duration) -> Duration {
-    let Some(lock) = lock else { return pending().await };
-    loop {
-        if lock.is_lost() {
-            return AFTER_LOSS;
-        }
-        let remaining = lock.remaining();
-        let spare = remaining.saturating_sub(lease / 3);
-        if spare.is_zero() {
-            return remaining.saturating_sub(lease / 10);
-        }
-        tokio::select! {
-            () = lock.lost() => {}
-            () = sleep(spare.min(LONGEST_SLEEP)) => {}
-        }
-    }
-}
-
 const A_YEAR: Duration = distlock_template::MAX_DURATION;
 
 /// How long to wait for the store without `--wait`. Not for ever: cron would pile up jobs behind a
@@ -239,9 +218,3 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 /// How long to wait before telling the user what for.
 const QUIET: Duration = Duration::from_secs(1);
-
-/// How long a command has to exit once its lock is lost. A forced unlock allows half a second.
-const AFTER_LOSS: Duration = Duration::from_millis(250);
-
-/// Limits each sleep, since timers pause while the machine is suspended but leases do not.
-const LONGEST_SLEEP: Duration = Duration::from_secs(1);

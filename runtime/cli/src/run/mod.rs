@@ -29,8 +29,10 @@ mod names;
 mod nested;
 mod outcome;
 mod processes;
+mod risk;
 mod signals;
 mod terminal;
+mod unreleased;
 
 pub(crate) fn run(store: &StoreArguments, options: &RunArguments) -> u8 {
     if env::args_os().next().is_some_and(|name| name == names::KEEPER) {

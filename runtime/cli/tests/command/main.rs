@@ -10,6 +10,7 @@ mod doctor_postgres;
 mod generate;
 mod kit;
 mod look;
+mod outages;
 mod released;
 mod run;
 mod stores;
