@@ -23,6 +23,11 @@ pub(crate) fn about(text: &str) -> Vec<String> {
     lines.iter().filter(|line| line.contains(text)).cloned().collect()
 }
 
+/// The events at the levels WARN and ERROR.
+pub(crate) fn warnings() -> Vec<String> {
+    about("").into_iter().filter(|it| it.starts_with("WARN") || it.starts_with("ERROR")).collect()
+}
+
 impl<S: Subscriber> Layer<S> for Log {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         note(event.metadata().level().as_str(), |visitor| event.record(visitor));

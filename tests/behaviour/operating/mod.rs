@@ -3,5 +3,6 @@
 mod health;
 mod looking;
 mod moving;
+mod quiet;
 mod roll_call;
 mod surveying;

@@ -25,6 +25,8 @@ pub mod storage;
 mod version;
 
 #[cfg(feature = "stores")]
+mod deployment;
+#[cfg(feature = "stores")]
 mod etcd_server;
 #[cfg(feature = "stores")]
 pub mod http;
@@ -62,6 +64,7 @@ pub use self::sharding_proxy::{Keyless, ShardingProxy};
 pub use self::version::acquire_command;
 #[cfg(feature = "stores")]
 pub use self::{
+    deployment::Deployment,
     etcd_server::{Entry, Etcd, coded},
     mariadb::{MariadbServer, Rows, run as mysql_query},
     nginx::Nginx,

@@ -99,7 +99,7 @@ fn local(port: u16) -> SocketAddr {
 }
 
 /// Runs a future to its end, on a thread of its own, since the caller may be on a runtime.
-fn finish<F: Future<Output: Send>>(make: impl FnOnce() -> F + Send) -> F::Output {
+pub(crate) fn finish<F: Future<Output: Send>>(make: impl FnOnce() -> F + Send) -> F::Output {
     std::thread::scope(|scope| {
         let running = scope.spawn(|| {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();

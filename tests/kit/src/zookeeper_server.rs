@@ -44,7 +44,17 @@ impl ZookeeperServer {
 
     /// Starts an ensemble of three servers.
     pub fn start_three() -> [Self; 3] {
-        let mut settings = "initLimit=60\nsyncLimit=20\n".to_owned();
+        Self::start_three_with("initLimit=60\nsyncLimit=20\n")
+    }
+
+    /// Starts an ensemble with the timeouts of ZooKeeper's `zoo_sample.cfg`.
+    pub fn start_three_with_default_timeouts() -> [Self; 3] {
+        // The last line with a name counts, and -1 stands for the default.
+        Self::start_three_with("tickTime=2000\ninitLimit=10\nsyncLimit=5\nmaxSessionTimeout=-1\n")
+    }
+
+    fn start_three_with(timeouts: &str) -> [Self; 3] {
+        let mut settings = timeouts.to_owned();
         for number in 1..=3 {
             settings += &format!("server.{number}=127.0.0.1:{}:{}\n", free_port(), free_port());
         }

@@ -38,6 +38,52 @@ fn zookeeper() {
     runs_one_at_a_time(&Place::shared(), &format!("zookeeper://{}/locks", server.address()));
 }
 
+#[cfg(all(
+    feature = "cluster",
+    feature = "etcd",
+    feature = "mysql",
+    feature = "sentinel",
+    feature = "zookeeper"
+))]
+mod healthy {
+    use std::process::Stdio;
+
+    use testkit::Deployment;
+
+    use crate::kit::{Place, code, text};
+
+    macro_rules! tests {
+        ($($name:ident)+) => {$(
+            #[test]
+            fn $name() {
+                long_lease_runs_its_command_and_says_nothing(stringify!($name));
+            }
+        )+};
+    }
+
+    tests!(cluster etcd file mysql postgres quorum redis redisson sentinel zookeeper);
+
+    /// The commands contend for one key, and each outlasts a renewal on ZooKeeper.
+    fn long_lease_runs_its_command_and_says_nothing(name: &str) {
+        let (place, deployment) = (Place::shared(), Deployment::start(name));
+        let urls = deployment.urls();
+        if matches!(name, "mysql" | "postgres") {
+            assert_eq!(code(place.distlock("migrate").env("DISTLOCK_URL", &urls[0])), 0);
+        }
+
+        let start = |url| {
+            let mut run = place.run("--lease 1h", "sleep 2");
+            run.env("DISTLOCK_URL", url).stderr(Stdio::piped()).spawn().unwrap()
+        };
+        let runs: Vec<_> = urls.iter().chain(urls.first()).map(start).collect();
+
+        for run in runs {
+            let output = run.wait_with_output().unwrap();
+            assert_eq!((output.status.code(), &*text(&output.stderr)), (Some(0), ""));
+        }
+    }
+}
+
 #[cfg(not(all(feature = "etcd", feature = "tls")))]
 #[test]
 fn missing_feature_is_named() {
@@ -47,4 +93,20 @@ fn missing_feature_is_named() {
     let said = text(&output.stderr);
     let missing = if cfg!(feature = "etcd") { "--features tls" } else { "--features etcd" };
     assert!(said.contains(missing) && output.status.code() == Some(125), "{said}");
+}
+
+#[test]
+fn doctor_notes_nodes_of_a_quorum_that_name_one_server() {
+    let servers = [(); 3].map(|()| testkit::RedisServer::start());
+    let [first, second, third] = servers.each_ref().map(testkit::RedisServer::port);
+    let about_nodes = |hosts: String| {
+        let found = crate::kit::findings(&format!("redlock://{hosts}"));
+        found.into_iter().map(|it| it.0).filter(|it| it.contains(" quorum: ")).collect::<Vec<_>>()
+    };
+
+    let shared = about_nodes(format!("localhost:{first},localhost:{second},LOCALHOST:{first}"));
+    let apart = about_nodes(format!("localhost:{first},localhost:{second},localhost:{third}"));
+
+    assert!(matches!(&shared[..], [note] if note.starts_with("note quorum: nodes 1 and 3")));
+    assert_eq!(apart, [""; 0]);
 }
