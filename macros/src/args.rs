@@ -166,6 +166,10 @@ fn unknown(name: &Ident, known: &Known) -> Error {
     let elsewhere = known.elsewhere.iter().find(|(other, _)| *other == word);
     let meant = match elsewhere {
         Some((_, here)) => format!("; it is called `{here}` here"),
+        // In redis-py it is the lease, and in most other libraries the wait.
+        None if word == "timeout" => String::from(
+            "; `wait` limits the wait for the lock, and `lease` is how long the lock outlasts a crash",
+        ),
         None => did_you_mean(&word, known.options.iter().copied()),
     };
     let options = list(known.options);

@@ -50,7 +50,12 @@ impl AsyncBlock {
 
 /// The `T` of `impl Future<Output = T>`.
 fn future_output(returned: &Type) -> Option<&Type> {
-    let Type::ImplTrait(opaque) = returned else { return None };
+    let opaque = match returned {
+        Type::ImplTrait(opaque) => opaque,
+        // A type that `macro_rules!` has passed on.
+        Type::Group(group) => return future_output(&group.elem),
+        _ => return None,
+    };
     opaque.bounds.iter().find_map(|bound| {
         let TypeParamBound::Trait(bound) = bound else { return None };
         let future = bound.path.segments.last().filter(|last| last.ident == "Future")?;

@@ -68,6 +68,8 @@ fn expand(args: Args, function: Option<&Function>, errors: &mut Errors) -> Optio
                 at: &sig.ident,
                 body: boxed.body.clone(),
                 body_span: boxed.body_span,
+                // `#[async_trait]` has given each brace the span of the whole body.
+                keywords_at: sig.fn_token.span,
                 stacked,
             };
             boxed.with_body(&expand::lock(&plan, &site))
@@ -83,6 +85,7 @@ fn expand(args: Args, function: Option<&Function>, errors: &mut Errors) -> Optio
                 at: &sig.ident,
                 body: block.body.clone(),
                 body_span: block.body_span(),
+                keywords_at: function.open_brace(),
                 stacked,
             };
             block.with_body(expand::lock(&plan, &site))
@@ -100,6 +103,7 @@ fn expand(args: Args, function: Option<&Function>, errors: &mut Errors) -> Optio
                 at: &sig.ident,
                 body: function.body.clone(),
                 body_span: function.body_span(),
+                keywords_at: function.open_brace(),
                 stacked,
             };
             expand::lock(&plan, &site)
@@ -164,6 +168,19 @@ mod tests {
         let sync = cfg!(feature = "blocking");
         assert_eq!(accepted[..4], [true; 4]);
         assert_eq!(accepted[4..], [false, sync, false, false, false, false]);
+    }
+
+    #[test]
+    fn every_argument_in_the_table_that_editors_show_is_accepted() {
+        let rows = include_str!("lib.rs").lines().filter_map(|line| line.strip_prefix("/// | `"));
+        let arguments: Vec<_> = rows.map(|row| row.split('`').next().unwrap()).collect();
+        let item = tokens("async fn f(&self, sku_id: u64, from: u64, to: u64) -> R {}");
+
+        assert!(arguments.iter().any(|argument| argument.starts_with("wait")), "{arguments:?}");
+        for argument in arguments {
+            let key = if argument.starts_with("key") { "" } else { "key = \"a\"," };
+            assert!(!is_refused(&tokens(&format!("{key}{argument}")), &item), "{argument}");
+        }
     }
 
     #[test]

@@ -82,7 +82,7 @@ pub(crate) const KNOWN: Known = Known {
         "crate",
     ],
     elsewhere: &[
-        ("timeout", "wait"),
+        ("max_wait", "wait"),
         ("wait_time", "wait"),
         ("wait_timeout", "wait"),
         ("acquire_timeout", "wait"),
@@ -176,13 +176,17 @@ fn keys(
         }
         (None, None) if args.mentions("key") || args.mentions("keys") => None,
         (None, None) => {
+            // No parameter is suggested: a key with the wrong one would compile, and protect nothing.
             let example = match scope {
-                Scope::Function { names: [.., last], .. } => format!("stock:lock:<{last}>"),
-                _ => String::from("jobs:nightly"),
+                Scope::Function { names: [_, ..], .. } => "stock:lock:<sku_id>",
+                _ => "jobs:nightly",
             };
             errors.at_span(
                 Span::call_site(),
-                format!("`#[distributed_lock]` needs a key: write `key = \"{example}\"`"),
+                format!(
+                    "`#[distributed_lock]` needs a key that names what it protects, as in \
+                     `key = \"{example}\"`"
+                ),
             );
             None
         }

@@ -26,6 +26,7 @@ use crate::function::Kind;
 use crate::params::{Params, Words};
 use crate::placeholder::generated_at;
 use crate::spans::{call, located, spans_of};
+use crate::values::tail;
 
 /// The code to be locked.
 pub(crate) struct Site<'a> {
@@ -38,6 +39,8 @@ pub(crate) struct Site<'a> {
     pub(crate) at: &'a Ident,
     pub(crate) body: TokenStream,
     pub(crate) body_span: Span,
+    /// One token of the user's, for the keywords in front of the body.
+    pub(crate) keywords_at: Span,
     /// The function's further lock attributes, which expand later.
     pub(crate) stacked: TokenStream,
 }
@@ -140,6 +143,7 @@ fn acquire(plan: &Plan, params: &Params) -> TokenStream {
     };
     let Some(when) = &plan.when else { return acquire };
     let borrows = params.borrows(&Words::of(when.to_token_stream()));
+    let when = tail(when);
     quote_spanned! {Span::mixed_site()=>
         {
             let __when: #private::bool = { #borrows #when };
@@ -184,9 +188,11 @@ fn body(plan: &Plan, site: &Site<'_>, output: &TokenStream, takes_refusal: bool)
     }
     // Code coverage counts no line of the function unless its outermost block has the user's span.
     block.set_span(site.body_span);
+    // The keywords need a span of the user's, for the edition's rules on captures, and for errors that
+    // name variables. But an editor shows their documentation for all code within that span.
     match plan.kind {
-        Kind::Async => quote_spanned!(site.body_span=> async move #block),
-        Kind::Sync => quote_spanned!(site.body_span=> move || -> #output #block),
+        Kind::Async => quote_spanned!(site.keywords_at=> async move #block),
+        Kind::Sync => quote_spanned!(site.keywords_at=> move || -> #output #block),
     }
 }
 

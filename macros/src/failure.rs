@@ -5,6 +5,7 @@ use quote::{quote, quote_spanned};
 
 use crate::check::{Fallback, Plan};
 use crate::spans::{call, located, spans_of};
+use crate::values::tail;
 
 /// Generates an early return for a fallback that uses parameters captured by the body. If the lock
 /// is refused, the body evaluates the fallback instead of the user's statements.
@@ -14,6 +15,7 @@ pub(crate) fn refused_inside(plan: &Plan, output: &TokenStream) -> TokenStream {
     let busy = plan
         .if_busy
         .as_ref()
+        .map(tail)
         .map(|value| quote_spanned!(Span::mixed_site()=> if __error.is_busy() { #value } else));
     // The user's expressions may diverge, as `bail!(..)` does. Unless one branch has a value, the
     // compiler warns that our `return` is unreachable. An `#[allow]` would fail under `#[forbid]`.
@@ -36,7 +38,7 @@ pub(crate) fn failed(plan: &Plan, output: &TokenStream, takes_refusal: bool) -> 
     let otherwise = otherwise(plan, output);
     let refused =
         quote_spanned!(Span::mixed_site()=> #private::Err(#private::Failure::Refused(__error)));
-    let busy = plan.if_busy.as_ref().filter(|_| !takes_refusal).map(
+    let busy = plan.if_busy.as_ref().filter(|_| !takes_refusal).map(tail).map(
         |value| quote_spanned!(Span::mixed_site()=> #refused if __error.is_busy() => { #value }),
     );
     if !matches!(plan.fallback, Fallback::Value(_)) {
@@ -72,9 +74,10 @@ fn otherwise(plan: &Plan, output: &TokenStream) -> TokenStream {
         Fallback::Error => quote_spanned! {Span::mixed_site()=>
             <#output as #private::FromLockError>::from_lock_error(#error)
         },
-        Fallback::Value(value) => quote_spanned! {Span::mixed_site()=>
-            { #private::fallback(#error); #value }
-        },
+        Fallback::Value(value) => {
+            let value = tail(value);
+            quote_spanned!(Span::mixed_site()=> { #private::fallback(#error); #value })
+        }
         // Spanned so that errors point at `with`.
         Fallback::With(with) => {
             let arguments = call(quote!(#with, #error), with);

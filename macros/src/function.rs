@@ -82,12 +82,11 @@ impl Function {
     /// Why a function that is not async cannot be locked.
     fn refuse_sync(&self) -> Option<(TokenStream, &'static str)> {
         let fn_token = self.sig.fn_token.to_token_stream();
-        // User code may start a runtime too. The output of tokio's attributes is recognised by the
-        // message or the variable in `by_tokio`.
+        // User code may start a runtime too. The output of tokio's attributes is recognised by its
+        // panic message.
         let has = |word| contains(&self.body, word);
-        let starts_runtime = ["Builder", "enable_all", "block_on"].into_iter().all(has);
-        let by_tokio = ["\"Failed building the Runtime\"", "body"];
-        if starts_runtime && by_tokio.into_iter().any(has) {
+        let by_tokio = ["Builder", "enable_all", "block_on", "\"Failed building the Runtime\""];
+        if by_tokio.into_iter().all(has) {
             return Some((
                 self.sig.ident.to_token_stream(),
                 "`#[tokio::test]` or `#[tokio::main]` has already expanded this `async fn`; put \
@@ -146,6 +145,11 @@ impl Function {
     /// The span of the body's braces.
     pub(crate) fn body_span(&self) -> Span {
         self.brace.span.join()
+    }
+
+    /// The span of the body's opening brace.
+    pub(crate) fn open_brace(&self) -> Span {
+        self.brace.span.open()
     }
 }
 

@@ -22,8 +22,19 @@ mod values;
 
 use proc_macro::TokenStream;
 
-/// `key` names the function's lock, `wait` limits the wait for it, and `lease` is how long the lock
-/// outlasts a crash.
+/// The common arguments:
+///
+/// | argument | meaning |
+/// |---|---|
+/// | `key = "stock:<sku_id>"` | the lock's name, in which `<sku_id>` is the value of that parameter |
+/// | `keys = ["user:<from>", "user:<to>"]` | several locks, instead of `key` |
+/// | `wait = "3s"` | how long a call waits for the lock. With `"0s"`, it tries once |
+/// | `lease = "10s"` | how long the lock outlasts a crash. It is renewed while the function runs |
+/// | `max_hold = "1m"` | gives up the lock after this time, which cancels an async function |
+/// | `client = self.locks` | the `LockClient` to use instead of the default one |
+/// | `if_busy = Ok(false)` | the value to return if the lock is busy |
+/// | `on_lost = "signal"` | lets the function finish if its lock is lost, instead of cancelling it |
+/// | `guard = held` | a variable through which the function can check its lock |
 #[proc_macro_attribute]
 pub fn distributed_lock(args: TokenStream, item: TokenStream) -> TokenStream {
     attribute::distributed_lock(&args.into(), &item.into()).into()

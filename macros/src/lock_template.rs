@@ -29,7 +29,7 @@ const KNOWN: Known = Known {
         "strict",
     ],
     elsewhere: &[
-        ("timeout", "wait"),
+        ("max_wait", "wait"),
         ("ttl", "lease"),
         ("expire", "lease"),
         ("lease_time", "lease"),

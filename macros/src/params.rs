@@ -255,12 +255,12 @@ impl Words {
     pub(crate) fn contains(&self, name: &str) -> bool {
         let part_of_word = |c: char| c.is_alphanumeric() || c == '_';
         self.identifiers.contains(name)
-            || self.literals.split(|c| !part_of_word(c)).any(|word| word == name)
+            || self.literals.split(|c| !part_of_word(c)).any(|word| word == unraw(name))
     }
 
     /// Whether the code certainly uses the variable: as an identifier, or as `{name}` in a literal.
     fn certainly_uses(&self, name: &str) -> bool {
-        let in_format = |end| self.literals.contains(&format!("{{{name}{end}"));
+        let in_format = |end| self.literals.contains(&format!("{{{}{end}", unraw(name)));
         self.identifiers.contains(name) || in_format("}") || in_format(":")
     }
 
@@ -273,6 +273,11 @@ impl Words {
         };
         names.iter().any(guessed).then(|| quote!(#[allow(unused_variables)]))
     }
+}
+
+/// The name without `r#`, as a format string has it.
+fn unraw(name: &str) -> &str {
+    name.strip_prefix("r#").unwrap_or(name)
 }
 
 /// Turns `#[expect(..)]` into `#[allow(..)]`. Some lints no longer fire on the expanded function,

@@ -5,10 +5,10 @@ use std::time::Duration;
 use distlock_template::duration;
 use proc_macro2::TokenStream;
 use quote::{ToTokens, quote};
-use syn::{Expr, Lit, LitBool, LitInt, LitStr};
+use syn::{Expr, Lit, LitBool, LitInt, LitStr, Stmt};
 
 use crate::args::{Arg, source};
-use crate::diagnostics::{Errors, did_you_mean};
+use crate::diagnostics::Errors;
 
 /// A duration: a literal, or an expression that is evaluated at run time.
 pub(crate) enum Time {
@@ -67,17 +67,21 @@ pub(crate) fn time(arg: &Arg, errors: &mut Errors) -> Option<Time> {
 fn no_unit(arg: &Arg, digits: &str, suffix: &str) -> String {
     let name = &arg.name;
     let text = format!("{digits}{suffix}");
-    if suffix.is_empty() {
-        format!("`{text}` has no unit; did you mean `{name} = \"{text}s\"`?")
-    } else {
-        format!("a duration must be a string: `{name} = \"{text}\"`")
+    // These suffixes are types, not units.
+    if matches!(suffix, "" | "f32" | "f64" | "i32" | "i64" | "u32" | "u64" | "usize") {
+        return format!(
+            "`{text}` has no unit; did you mean `{name} = \"{digits}ms\"` or `{name} = \"{digits}s\"`?"
+        );
+    }
+    match duration(&text) {
+        Ok(_) => format!("a duration must be a string: `{name} = \"{text}\"`"),
+        Err(error) => format!("a duration must be a string, and {error}"),
     }
 }
 
 /// Reads a string that must be one of `choices`.
 pub(crate) fn choice<T: Copy>(arg: &Arg, choices: &[(&str, T)], errors: &mut Errors) -> Option<T> {
     let name = &arg.name;
-    let words = || choices.iter().map(|(word, _)| *word);
     let written = match arg.literal() {
         Some(Lit::Str(word)) => word.value(),
         _ => source(&arg.value),
@@ -87,9 +91,9 @@ pub(crate) fn choice<T: Copy>(arg: &Arg, choices: &[(&str, T)], errors: &mut Err
     if let (Some(value), true) = (chosen, is_text) {
         return Some(value);
     }
-    let all: Vec<String> = words().map(|word| format!("`{name} = \"{word}\"`")).collect();
-    let meant = if is_text { did_you_mean(&written, words()) } else { String::new() };
-    errors.at(&arg.value, format!("write {}{meant}", all.join(" or ")));
+    // No choice is singled out: the nearest to "run_locked" would be its opposite.
+    let all: Vec<_> = choices.iter().map(|(word, _)| format!("`{name} = \"{word}\"`")).collect();
+    errors.at(&arg.value, format!("write {}", all.join(" or ")));
     None
 }
 
@@ -136,5 +140,17 @@ pub(crate) fn name(arg: &Arg, errors: &mut Errors) -> Option<Expr> {
             errors.at_span(other.span(), "`name` must be a string: write `name = \"stock\"`");
             None
         }
+    }
+}
+
+/// Generates `value` as the last expression of a block.
+///
+/// There, `if a { 1 } else { 2 } * 60` would be read as two statements. syn prints a statement with
+/// parentheses only where it needs them, so no lint fires, and type errors still point at the value.
+pub(crate) fn tail(value: &Expr) -> TokenStream {
+    match value {
+        // An expression that `macro_rules!` has passed on.
+        Expr::Group(group) => tail(&group.expr),
+        _ => Stmt::Expr(value.clone(), None).into_token_stream(),
     }
 }

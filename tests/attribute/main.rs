@@ -8,6 +8,7 @@
 //! | `if_busy` | the value for a busy lock |
 //! | `parameters` | patterns, placeholders into them, and when arguments are dropped |
 //! | `shapes` | receivers, generics, borrows, every way out of a function |
+//! | `syntax` | values, names and types whose spelling could mislead the macro |
 //! | `stacking` | recursion, several attributes, macros, `Send` |
 //! | `several_holders` | shared and limited locks |
 //! | `jobs`, `repeat_submit` | locks whose keys stay |
@@ -43,6 +44,7 @@ mod shapes;
 mod size;
 mod stacking;
 mod sync;
+mod syntax;
 
 use distlock::{LockClient, LockKey};
 

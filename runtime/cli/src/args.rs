@@ -68,7 +68,7 @@ pub(crate) struct RunArguments {
     #[arg(short, long, visible_alias = "timeout", value_name = "TIME", value_parser = duration::parse)]
     pub(crate) wait: Option<Duration>,
 
-    /// How long the lock outlives a machine that dies; it is renewed while the command runs
+    /// How long the lock outlives a machine that dies; it is renewed while the command runs. A number without a unit is seconds
     #[arg(long, value_name = "TIME", value_parser = duration::parse_lease, default_value = "10s")]
     pub(crate) lease: Duration,
 

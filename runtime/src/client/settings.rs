@@ -202,7 +202,10 @@ mod tests {
         for (file, reason) in [
             ("wait = '3s'", "missing field `url`"),
             (&format!("{URL}leese = '3s'"), "unknown field `leese`"),
-            (&format!("{URL}lease = 3"), "lease: `3` has no unit"),
+            (
+                &format!("{URL}lease = 30000"),
+                "lease: `30000` has no unit; did you mean `30000ms` or `30000s`?",
+            ),
             (&format!("{URL}wait = '1 5s'"), "wait: `1 5s`"),
             (&format!("{URL}wait = ['5s']"), "for wait"),
             (&format!("{URL}strict = 2"), "strict: \"2\" is neither"),
@@ -221,6 +224,12 @@ mod tests {
     fn from_variables(pairs: &[(&str, &str)]) -> Result<ClientSettings, envy::Error> {
         let url = pairs.iter().all(|(name, _)| *name != "URL").then_some(&("URL", "memory:"));
         envy::from_iter(pairs.iter().chain(url).map(|it| (it.0.to_owned(), it.1.to_owned())))
+    }
+
+    #[test]
+    fn variable_without_a_unit_is_offered_milliseconds_and_seconds() {
+        let error = from_variables(&[("LEASE", "30000")]).unwrap_err().to_string();
+        assert!(error.contains("did you mean `30000ms` or `30000s`?"), "{error}");
     }
 
     #[test]

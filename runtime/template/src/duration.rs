@@ -12,7 +12,7 @@ use std::time::Duration;
 /// assert_eq!(distlock_template::duration("1m30s"), Ok(Duration::from_secs(90)));
 /// assert_eq!(
 ///     distlock_template::duration("10").unwrap_err().to_string(),
-///     "`10` has no unit; did you mean `10s`?"
+///     "`10` has no unit; did you mean `10ms` or `10s`?"
 /// );
 /// ```
 ///
@@ -29,8 +29,9 @@ pub fn duration(text: &str) -> Result<Duration, DurationError> {
     }
     if ENDLESS.iter().any(|word| text.eq_ignore_ascii_case(word)) {
         return Err(DurationError(format!(
-            "`{text}` is not a duration; for the longest wait, write `365d`. A lease is renewed for \
-             as long as the work runs, and a hold has no limit unless you set one"
+            "`{text}` is not a duration; the longest `wait` is `365d`. Keep `lease` short: it is \
+             renewed while the work runs, and a crash blocks the key until it ends. For a hold \
+             without a limit, set no `max_hold`"
         )));
     }
     let mut total = Duration::ZERO;
@@ -125,10 +126,14 @@ fn no_unit(text: &str, before: &str, number: &str, unit: &str) -> DurationError 
     let bare = unit.trim().trim_end_matches('.').to_lowercase();
     let meant = UNITS.iter().find(|known| known.name == bare || known.spellings.contains(&&*bare));
     DurationError(match meant {
-        _ if unit.is_empty() => {
-            let meant = previous_unit_below(before).unwrap_or("s");
-            format!("`{text}` has no unit; did you mean `{text}{meant}`?")
+        // Libraries differ in what a bare number means, so neither unit is a safe guess.
+        _ if unit.is_empty() && before.is_empty() => {
+            format!("`{text}` has no unit; did you mean `{text}ms` or `{text}s`?")
         }
+        _ if unit.is_empty() => match previous_unit_below(before) {
+            Some(meant) => format!("`{text}` has no unit; did you mean `{text}{meant}`?"),
+            None => format!("`{text}` has no unit; {EXAMPLES}"),
+        },
         Some(meant) if is_last => {
             let fault = if unit.contains(char::is_whitespace) {
                 String::from("a space in it")

@@ -76,7 +76,12 @@ impl Template<'_> {
         let (value, format) = inside.split_once(':').unwrap_or((inside, ""));
         let value = value.trim().trim_start_matches(['$', '#']);
         if inside.is_empty() || format.ends_with('?') {
-            let example = if value.is_empty() { names.last().unwrap_or(&"sku_id") } else { value };
+            let example = match (value, names) {
+                ("", [only]) => only,
+                // A guess among several names would compile, and might protect nothing.
+                ("", _) => "sku_id",
+                _ => value,
+            };
             let remedy = format!("name the value between angle brackets, as in `<{example}>`");
             return Some(Mistake { length, remedy });
         }

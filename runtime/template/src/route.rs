@@ -93,7 +93,8 @@ fn read(text: &str) -> Result<RoutePart<'_>, Refusal> {
                 "name a field, as in `<query:page>`".into(),
             ));
         }
-        Some((kind, name)) => return Err(unknown_kind(kind.trim(), name.trim())),
+        // The suggestion keeps the type, without which `7` and `007` would be two locks.
+        Some((kind, _)) => return Err(unknown_kind(kind.trim(), text[kind.len() + 1..].trim())),
         None if part == "method" => RouteSource::Method,
         None if part == "path" => RouteSource::Path,
         None if is_name(part) => RouteSource::Parameter(part),
@@ -130,7 +131,9 @@ fn find_type(part: &str, name: &str) -> Result<ValueType, Refusal> {
     }
     let meant = match name {
         "String" | "&str" | "string" | "text" => Some("str"),
-        "int" | "integer" | "number" => Some("u64"),
+        "int" | "integer" => Some("i64"),
+        // An integer type would reject every value with a fraction.
+        "f32" | "f64" => None,
         _ => nearest(name, TYPES.iter().map(|(known, _)| *known)),
     };
     let meant =
@@ -156,9 +159,9 @@ fn is_name(part: &str) -> bool {
     part.chars().all(|c| c.is_alphanumeric() || matches!(c, '_' | '-'))
 }
 
-fn unknown_kind(kind: &str, name: &str) -> Refusal {
+fn unknown_kind(kind: &str, rest: &str) -> Refusal {
     let remedy = nearest(kind, ["header", "query"])
-        .map_or_else(|| PARTS.to_owned(), |meant| format!("did you mean `<{meant}:{name}>`?"));
+        .map_or_else(|| PARTS.to_owned(), |meant| format!("did you mean `<{meant}:{rest}>`?"));
     (format!("`{kind}:` is not a part of a request"), remedy)
 }
 

@@ -1,6 +1,6 @@
 use distlock::{LockError, distributed_lock};
 
-#[distributed_lock(key = "a", on_lost = "cancle", on_unavailable = "open")]
+#[distributed_lock(key = "a", on_lost = "cancle", on_unavailable = "run_locked")]
 async fn words() -> Result<(), LockError> {
     Ok(())
 }

@@ -35,4 +35,9 @@ async fn endless() -> Result<(), LockError> {
     Ok(())
 }
 
+#[distributed_lock(key = "a", wait = 500u64, lease = 30000, max_hold = 2min)]
+async fn numbers_as_elsewhere() -> Result<(), LockError> {
+    Ok(())
+}
+
 fn main() {}

@@ -1,8 +1,8 @@
 use distlock::{LockError, distributed_lock};
 
 #[distributed_lock(wait = "3s")]
-async fn without_key(db: u8, sku_id: u64) -> Result<u64, LockError> {
-    Ok(sku_id + u64::from(db))
+async fn without_key(item: u64, amount: u8) -> Result<u64, LockError> {
+    Ok(item + u64::from(amount))
 }
 
 #[distributed_lock]

@@ -15,4 +15,9 @@ async fn unheard_of() -> Result<(), LockError> {
     Ok(())
 }
 
+#[distributed_lock(key = "stock", timeout = "3s", max_wait = 3000)]
+async fn easily_mistaken() -> Result<(), LockError> {
+    Ok(())
+}
+
 fn main() {}

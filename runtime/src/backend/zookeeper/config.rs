@@ -182,7 +182,7 @@ mod tests {
             ("zookeeper://h1/a?timeout=3s", "\"timeout\" is unknown"),
             ("zookeeper://h1/a?secure=true", "\"secure\" is unknown"),
             ("zookeeper://h1/a?password=a&session=secret", "\"password\" is unknown"),
-            ("zookeeper://h1/a?session=3", "`3` has no unit"),
+            ("zookeeper://h1/a?session=3", "`3` has no unit; did you mean `3ms` or `3s`?"),
             ("zookeeper://h1/a?session=300ms", "?session=1s"),
         ] {
             let error = ZookeeperConfig::from_url(url).unwrap_err();

@@ -42,10 +42,14 @@ fn fractions_are_exact() {
 #[test]
 fn refusals_say_what_to_write() {
     for (text, answer) in [
-        ("10", "`10` has no unit; did you mean `10s`?"),
+        ("30000", "`30000` has no unit; did you mean `30000ms` or `30000s`?"),
         ("1m30", "`1m30` has no unit; did you mean `1m30s`?"),
         ("1s500", "`1s500` has no unit; did you mean `1s500ms`?"),
-        ("1.5", "`1.5` has no unit; did you mean `1.5s`?"),
+        ("1.5", "`1.5` has no unit; did you mean `1.5ms` or `1.5s`?"),
+        (
+            "1ms5",
+            "`1ms5` has no unit; write a number and a unit, as in `500ms`, `10s`, `1m30s` or `2h`",
+        ),
         ("10 s", "`10 s` has a space in it; did you mean `10s`?"),
         ("10sec", "`10sec` has the unit `sec`; did you mean `10s`?"),
         ("5 minutes", "`5 minutes` has a space in it; did you mean `5m`?"),
@@ -53,8 +57,9 @@ fn refusals_say_what_to_write() {
         ("1d12", "`1d12` has no unit; did you mean `1d12h`?"),
         (
             "forever",
-            "`forever` is not a duration; for the longest wait, write `365d`. A lease is renewed \
-             for as long as the work runs, and a hold has no limit unless you set one",
+            "`forever` is not a duration; the longest `wait` is `365d`. Keep `lease` short: it is \
+             renewed while the work runs, and a crash blocks the key until it ends. For a hold \
+             without a limit, set no `max_hold`",
         ),
         ("10S", "`10S` has the unit `S`; did you mean `10s`?"),
         ("1h5min", "`1h5min` has the unit `min`; did you mean `1h5m`?"),

@@ -6,3 +6,4 @@ mod fuzz;
 mod grammar;
 mod mistaken;
 mod route;
+mod suggest;

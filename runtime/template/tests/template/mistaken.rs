@@ -75,7 +75,7 @@ fn hash_tags_and_other_text_are_left_alone() {
 fn the_error_shows_what_to_write() {
     let remedy = |template: &str| {
         let parsed = Template::parse(template).unwrap();
-        parsed.check_literals(["r#type", "sku_id"]).unwrap_err().remedy().to_owned()
+        parsed.check_literals(["r#type", "sku_id", "amount"]).unwrap_err().remedy().to_owned()
     };
 
     assert_eq!(
