@@ -41,6 +41,8 @@ struct Inner {
     message: Cow<'static, str>,
     /// Details and advice, which are shown last so that they do not bury the key.
     hints: String,
+    /// Whether the text advises to raise `wait`. Code further out may know that this cannot help.
+    advises_waiting: bool,
     /// The name of the lock, for the log. Only errors that no retry cures have it.
     lock: Option<Box<str>>,
     key: Option<Arc<str>>,
@@ -119,6 +121,7 @@ impl LockError {
             kind,
             message: message.into(),
             hints: String::new(),
+            advises_waiting: false,
             lock: None,
             key: None,
             owner: None,
@@ -182,6 +185,19 @@ impl LockError {
     #[must_use]
     pub(crate) fn continued(mut self, more: &str) -> Self {
         self.0.hints.push_str(more);
+        self
+    }
+
+    /// Adds the advice to try again, or to wait for longer.
+    #[must_use]
+    pub(crate) fn with_advice_to_wait(mut self) -> Self {
+        self.0.advises_waiting = true;
+        self
+    }
+
+    #[must_use]
+    pub(crate) fn without_advice_to_wait(mut self) -> Self {
+        self.0.advises_waiting = false;
         self
     }
 
@@ -368,6 +384,9 @@ impl fmt::Display for LockError {
         }
         if let Some(source) = &inner.source {
             write!(f, ": {}", OneLine(source))?;
+        }
+        if inner.advises_waiting {
+            f.write_str("; try again, or raise `wait`")?;
         }
         write!(f, "{}", OneLine(&inner.hints))
     }

@@ -300,7 +300,12 @@ impl HoldEnd {
             ),
             Self::Released => (LockErrorKind::Lost { completed }, "lock released already"),
         };
-        let error = LockError::new(kind, message).with_key(lease.key());
+        let mut error = LockError::new(kind, message).with_key(lease.key());
+        if completed {
+            error = error.continued(
+                "; the locked function completed, but another holder may have run concurrently",
+            );
+        }
         match lease.renewal_failure().filter(|_| self == Self::Lost(Loss::Expired)) {
             Some(failure) => error.with_source(failure),
             None => error,

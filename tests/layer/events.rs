@@ -119,6 +119,16 @@ async fn work_of_a_fallback_without_its_lock_is_warned_of_once() {
     for app in [&unknown, &missing] {
         assert_eq!(ask(app, post("/x")).await.status, StatusCode::NOT_FOUND);
     }
+    // axum shows no fallback to a `route_layer`.
+    let is_locked = async |lock: Option<HeldLock>| lock.is_some().to_string();
+    let routes = || Router::new().route("/", on_post(async || ())).fallback(is_locked);
+    for (app, locks) in [
+        (routes().route_layer(layer()), "false"),
+        (routes().route_layer(layer().lock_unmatched()), "false"),
+        (routes().layer(layer().lock_unmatched()), "true"),
+    ] {
+        assert_eq!(ask(&app, post("/x")).await.text(), locks);
+    }
     assert_eq!(notes.warnings(), [""; 0]);
     for _ in 0..3 {
         assert_eq!(ask(&at_work, post("/x")).await.text(), "done");

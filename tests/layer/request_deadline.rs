@@ -111,3 +111,20 @@ on_basic_stores! {
         assert_eq!(asked.await.unwrap().status, StatusCode::OK);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn longer_wait_is_not_advised_if_the_deadline_came_first() {
+    let client = distlock::LockClient::in_memory();
+    let _held = hold(&client, "layer").await;
+    let layer = LockLayer::new(&client, "layer").wait(Duration::from_secs(2));
+    let layer = layer.on_rejected(|rejection| http::Response::new(rejection.error().to_string()));
+    let app = app(layer, &Door::open());
+
+    for (deadline, would_help) in [(1, false), (3, true)] {
+        let mut request = post("/");
+        request.extensions_mut().insert(Deadline::after(Duration::from_secs(deadline)));
+        let answer = ask(&app, request).await;
+
+        assert_eq!(answer.text().contains("raise `wait`"), would_help, "{}", answer.text());
+    }
+}

@@ -10,7 +10,7 @@ use distlock::{HeldLock, LockClient, LockKey};
 use testkit::http::{fetch, serve};
 use testkit::repository;
 
-use crate::kit::{grpc, hold, post};
+use crate::kit::{LONG, ask, grpc, hold, post};
 
 #[test]
 fn page_shows_the_files_that_run() {
@@ -68,16 +68,19 @@ async fn one_middleware_formats_each_default_http_response_and_no_other() {
     let _held = hold(&locks, "sku:7").await;
     let lock = || LockLayer::new(&locks, "sku:<query:id as u8>");
     let fallback = lock().if_busy(|rejection| rejection.response().map(axum::body::Body::from));
+    let edited = lock().on_rejected(|rejection| rejection.response().map(|_| "Busy"));
     let request = locks.lock(LockKey::literal("sku:7"));
     let app = Router::new()
         .route("/layer", on_post(async || ()).route_layer(lock()))
         .route("/fallback", on_post(async || ()).route_layer(fallback))
+        .route("/edited", on_post(async || ()).route_layer(edited))
         .route("/handler", on_post(move || request.run(|_| async {})))
         .route("/unlocked", on_post(async |_: HeldLock| ()));
     let address = serve(error_format::around(app)).await;
 
     for (uri, status, reason) in [
         ("/layer?id=7", 423, "Locked"),
+        ("/edited?id=7", 423, "Locked"),
         ("/handler", 423, "Locked"),
         ("/layer", 400, "Bad Request"),
         ("/unlocked", 500, "Internal Server Error"),
@@ -91,4 +94,18 @@ async fn one_middleware_formats_each_default_http_response_and_no_other() {
     assert!(answer.text().contains("urn:distlock:busy"), "{answer:?}");
     let answer = fetch(address, grpc("/layer?id=7")).await.unwrap();
     assert_eq!((answer.header("grpc-status"), answer.text()), (Some("10"), ""));
+}
+
+#[tokio::test]
+async fn store_that_stalls_within_its_timeouts_gives_the_default_423_despite_if_busy() {
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let locks = LockClient::builder().url(format!("redis://{}", silent.local_addr().unwrap()));
+    let locks = locks.connect_timeout(LONG).response_timeout(LONG).build().unwrap();
+    let lock = LockLayer::new(&locks, "sku").wait(Duration::from_millis(100)).if_busy(|_| "mine");
+    let app = Router::new().route("/", on_post(async || ()).route_layer(lock));
+
+    let answer = ask(&app, post("/")).await;
+
+    assert_eq!(answer.status, 423);
+    assert!(answer.text().contains("urn:distlock:busy"), "{answer:?}");
 }

@@ -251,7 +251,7 @@ async fn misspelt_parameter_names_those_that_exist() {
     assert_eq!(answer.status, StatusCode::INTERNAL_SERVER_ERROR);
     for text in [answer.text().to_owned(), layer.check_path(path).unwrap_err().to_string()] {
         assert!(text.contains("`shop`, `sku_id`"), "{text}");
-        assert!(text.contains("did you mean `<sku_id>`?"), "{text}");
+        assert!(text.contains("did you mean `sku_id`?"), "{text}");
     }
     assert!(layer.check_path("/skus/{skuid}").is_ok());
     assert!(layer.check_path("/files/{*skuid}").is_ok());

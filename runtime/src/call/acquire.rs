@@ -135,7 +135,7 @@ impl Acquire {
             function_start::note();
             return Ok(Entries::none());
         }
-        let error = name_held_keys(error).of_lock(attempt.name());
+        let error = name_held_keys(error, &attempt).of_lock(attempt.name());
         attempt.refused(&error);
         warn_if_cut_short(&error);
         // If the call has a fallback, its future is polled without the lock, but only to call that

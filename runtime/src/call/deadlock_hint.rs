@@ -1,18 +1,30 @@
-//! Tells a caller that did not get a lock which locks it holds itself: a deadlock of two calls that
-//! take keys in opposite orders looks like any contention.
+//! Tells a caller that did not get a lock which locks it holds itself. A deadlock looks like any
+//! contention, whether two calls take keys in opposite orders, or one call uses two `LockClient`s.
 
 use std::collections::BTreeSet;
 
 use crate::error::{LockError, LockErrorKind};
+use crate::observe::attempt::Attempt;
 use crate::scope::Scope;
 
-/// Adds the other keys that are held around the running code to a `Timeout`.
-pub(super) fn name_held_keys(error: LockError) -> LockError {
+/// Adds to a busy `Timeout` which of the locks around the running code may have caused it.
+pub(super) fn name_held_keys(error: LockError, attempt: &Attempt) -> LockError {
+    if error.kind() != LockErrorKind::Timeout || !error.is_busy() {
+        return error;
+    }
     let scope = Scope::current();
-    let frames = scope.frames().filter(|frame| frame.over().is_none());
-    let keys = frames.map(|frame| &**frame.lease().key());
+    let locks = || scope.frames().filter(|it| it.over().is_none()).map(|it| it.lease().lock());
+    // With the same `LockClient`, the call would have re-entered. The owner shows that the store is the
+    // same: a program may also take one key in two stores.
+    if locks().any(|lock| Some(&*lock.key) == error.key() && Some(&*lock.owner) == error.owner()) {
+        return error.without_advice_to_wait().continued(
+            "; the caller holds this key through another LockClient, and only the same LockClient \
+             or a clone of it re-enters a lock",
+        );
+    }
+    let keys = locks().map(|lock| &*lock.key);
     let held: BTreeSet<_> = keys.filter(|key| Some(*key) != error.key()).collect();
-    if held.is_empty() || error.kind() != LockErrorKind::Timeout {
+    if held.is_empty() || attempt.expects_a_holder() {
         return error;
     }
     let named: Vec<_> = held.iter().take(NAMED).map(|key| key.escape_debug().to_string()).collect();

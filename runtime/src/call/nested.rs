@@ -44,8 +44,10 @@ pub(super) async fn enter(
         return Ok(entered);
     }
     let Ok(permit) = timeout(settings.wait(), around.enter()).await else {
-        let text = "another nested call under the same lock was running for the whole wait";
-        let error = LockError::new(LockErrorKind::Timeout, text).busy();
+        let text = "other nested calls on the same key were ahead of this one";
+        let error = LockError::new(LockErrorKind::Timeout, text)
+            .busy()
+            .continued("; nested calls run one at a time, so await each before you start the next");
         let error = error.with_key(around.key()).with_waited(settings.wait());
         client.recent.refused(&error, settings);
         return Err(error);

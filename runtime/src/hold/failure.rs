@@ -48,7 +48,7 @@ impl Caller {
             Expiry::WithLease | Expiry::WithSession(_) => self.settings.lease(),
         };
         let error = refusal
-            .error(verdict.clone(), client, key, self.settings.capacity.kind(), &report)
+            .error(verdict.clone(), client, key, &self.settings, &report)
             .with_waited(client.now().since(self.begun_at - spent));
         self.record(&error);
         match verdict {

@@ -8,7 +8,7 @@ use tokio::time::timeout;
 use super::history::{CallHistory, CallerHistory};
 use crate::backend::{Cause, DriverHome, StoreError, StoreErrorKind};
 use crate::error::{LockError, LockErrorKind};
-use crate::options::LockKind;
+use crate::options::{LockKind, Settings};
 use crate::protocol::waiters::{ContentionReport, WaitError};
 use crate::state::{ClientState, LockTable};
 use crate::util::clock::Timestamp;
@@ -120,13 +120,13 @@ impl Refusal {
         }
     }
 
-    /// Puts the `verdict` into words, for a call on `key` that `wanted` this kind of lock.
+    /// Puts the `verdict` into words, for a call on `key` with these `settings`.
     pub(crate) fn error(
         self,
         verdict: Verdict,
         client: &ClientState,
         key: &Arc<str>,
-        wanted: LockKind,
+        settings: &Settings,
         report: &ContentionReport,
     ) -> LockError {
         // For `BusyAtLastTry`, `Caller::fail` marks the error as busy after it has recorded it.
@@ -144,12 +144,14 @@ impl Refusal {
             (Self::Held(owner), _) => {
                 let owner = owner.or_else(|| report.owner.clone());
                 let error = LockError::new(LockErrorKind::Timeout, "lock is held");
-                held_by_another(error, client, owner, wanted, report)
+                held_by_another(error, client, owner, settings, report)
             }
-            (Self::QueueFull, _) => queue_full(),
+            (Self::QueueFull, _) => {
+                queue_full().continued("; try again later, or raise max_waiters")
+            }
             (Self::TimedOut, Verdict::Busy) => {
                 let error = timed_out("timed out because the lock is busy");
-                let error = held_by_another(error, client, report.owner.clone(), wanted, report);
+                let error = held_by_another(error, client, report.owner.clone(), settings, report);
                 match report.last_error.clone() {
                     Some(last_error) => error.with_source(last_error),
                     None => error,
@@ -241,14 +243,11 @@ pub(super) async fn within_wait<F: Future + Unpin>(
 /// Converts a store's error to a `LockError`.
 pub(crate) fn store(error: StoreError) -> LockError {
     match error.kind {
-        StoreErrorKind::Foreign => LockError::new(
-            LockErrorKind::ForeignValue,
-            "the key holds a value that is not a lock in this client's format",
-        )
-        .continued(
-            "; the value is left untouched, since it may be data or the lock of another library: \
-             use another key",
-        ),
+        // The store's error says what the key holds.
+        StoreErrorKind::Foreign => {
+            LockError::new(LockErrorKind::ForeignValue, "lock request refused")
+                .continued("; the value is left untouched. If it is data, use another key")
+        }
         StoreErrorKind::Permanent => {
             LockError::new(LockErrorKind::Backend, "lock request refused").permanent()
         }
@@ -281,37 +280,50 @@ fn ends_with_own_hold(client: &ClientState, owner: &str) -> bool {
 
 /// Whether `owner` keeps the key after its call has ended: it is detached, or has a `min_hold`.
 fn outlasts_its_hold(owner: &str) -> bool {
-    let marks = [Mark::Detached, Mark::MinHold, Mark::Resting];
-    OwnerId::of(owner).is_some_and(|id| marks.into_iter().any(|mark| id.has(mark)))
+    has_any(owner, &[Mark::Detached, Mark::MinHold, Mark::Resting])
+}
+
+fn has_any(owner: &str, marks: &[Mark]) -> bool {
+    OwnerId::of(owner).is_some_and(|id| marks.iter().any(|&mark| id.has(mark)))
 }
 
 fn queue_full() -> LockError {
     let text = "max_waiters callers in this process are already waiting for the lock";
     LockError::new(LockErrorKind::QueueFull, text)
-        .continued("; try again later, or raise max_waiters")
 }
 
 fn timed_out(text: &'static str) -> LockError {
-    LockError::new(LockErrorKind::Timeout, text).continued("; try again, or raise `wait`")
+    LockError::new(LockErrorKind::Timeout, text).with_advice_to_wait()
 }
 
 fn held_by_another(
     error: LockError,
     client: &ClientState,
     owner: Option<Arc<str>>,
-    wanted: LockKind,
+    settings: &Settings,
     report: &ContentionReport,
 ) -> LockError {
+    let wanted = settings.capacity.kind();
     let never_ends = report.expected_end == Some(Timestamp::NEVER);
+    let has_min_hold = !settings.min_hold().is_zero()
+        || owner.as_deref().is_some_and(|owner| has_any(owner, &[Mark::MinHold, Mark::Resting]));
+    // A repeat that waited until `min_hold` is over would run, which that option is meant to prevent.
+    let error = if has_min_hold || never_ends { error.without_advice_to_wait() } else { error };
+    let min_hold = if has_min_hold {
+        "; with min_hold, a key stays locked for that time even if its holder finishes sooner"
+    } else {
+        ""
+    };
     // Only a live hold suggests a self-deadlock: with `min_hold`, our key outlasts its call.
-    let hint = match report.held_here {
-        Some(held) => self_deadlock(held, wanted),
-        None if never_ends => {
+    let error = match report.held_here {
+        // A try-lock is never stuck.
+        Some(_) if settings.wait().is_zero() => error.continued("; this process holds the lock"),
+        Some(held) => error.continued(min_hold).continued(&self_deadlock(held, wanted)),
+        None if never_ends => error.continued(
             "; the key has no TTL any more. If its holder is alive, the next renewal sets a TTL; \
-             if the holder is gone, remove the key"
-                .to_owned()
-        }
-        None => String::new(),
+             if the holder is gone, remove the key",
+        ),
+        None => error.continued(min_hold),
     };
     let retry_after =
         report.expected_end.filter(|_| !never_ends).map(|end| end.since(client.now()));
@@ -322,13 +334,13 @@ fn held_by_another(
     let is_ours = owner.as_deref().is_some_and(|owner| client.instance.made(owner));
     let ahead = match report.ahead {
         0 => String::new(),
-        ahead if is_ours => format!("; callers ahead in this process: {ahead}"),
+        ahead if is_ours || has_min_hold => format!("; callers ahead in this process: {ahead}"),
         ahead => format!(
             "; callers ahead in this process: {ahead}. Processes take turns, however many callers \
              each has: spread the calls evenly, or raise local_handoff"
         ),
     };
-    let error = error.continued(&hint).continued(&ahead);
+    let error = error.continued(&ahead);
     error.with_owner(owner).with_retry_after(retry_after).with_queue_time(queue_time)
 }
 

@@ -204,6 +204,8 @@ impl Responder {
     /// Logs `error`. Returns it as a rejection, with the settings that say how to answer it.
     fn reject(self, error: LockError, handler: Handler) -> (Rejection, Arc<LayerSettings>) {
         let Self { settings, protocol, head, mount_point, limit, .. } = self;
+        let error =
+            if limit == Limit::RequestDeadline { error.without_advice_to_wait() } else { error };
         let circumstances = Circumstances { handler, mount_point, limit };
         let head = head.map_or_else(HeadCopy::default, |head| *head);
         let rejection =

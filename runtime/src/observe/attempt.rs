@@ -71,6 +71,11 @@ impl Attempt {
         self.name.as_ref().unwrap_or(&UNNAMED)
     }
 
+    /// Whether it is no failure to find the lock held: for a try-lock, and for a standby.
+    pub(crate) fn expects_a_holder(&self) -> bool {
+        self.expects_a_holder
+    }
+
     fn record_grant(mut self, lease: &Arc<Lease>) -> HoldTimer {
         let Some(name) = self.end("acquired") else { return HoldTimer::none() };
         let span = self.span.acquired(&name, lease);

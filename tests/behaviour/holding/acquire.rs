@@ -168,6 +168,7 @@ async fn text_without_a_ttl_is_a_foreign_value_and_stays(store: Store) {
         assert_eq!(error.kind(), LockErrorKind::ForeignValue, "{error}");
         assert_eq!(error.key(), Some(&*key));
         assert!(!error.is_retryable());
+        assert_explained_once(&error.to_string());
     }
     assert!(start.elapsed() <= slack(&store), "nobody waits for it");
     assert_eq!(store.owner_of(&key).await.as_deref(), Some("no lock"));
@@ -180,10 +181,20 @@ async fn other_type_is_a_foreign_value_and_stays(store: Store) {
     for wait in [ms(0), SOON] {
         let error = client.on(&key).wait(wait).acquire().await.unwrap_err();
         assert_eq!(error.kind(), LockErrorKind::ForeignValue, "{error}");
+        assert_explained_once(&error.to_string());
     }
 
     store.remove(&key).await;
     assert!(client.on(&key).try_acquire().await.unwrap().is_some());
+}
+
+#[track_caller]
+fn assert_explained_once(text: &str) {
+    // A quorum gives the reason of each node that has refused.
+    let reasons = if text.contains("2 of the 3 nodes") { 2 } else { 1 };
+    assert_eq!(text.matches("the key holds").count(), reasons, "{text}");
+    assert_eq!(text.matches("another key").count(), 1, "{text}");
+    assert!(!text.contains("lock a TTL"), "a TTL would delete the value if it is data: {text}");
 }
 
 async fn text_with_a_ttl_is_a_holder_that_is_waited_for(store: Store) {

@@ -15,7 +15,7 @@
 //! | in `spawn_blocking` | waits: a likely self-deadlock |
 //! | beside a guard held by hand | waits: a likely self-deadlock |
 //! | in `guard.scope(..)` | enters |
-//! | by another client | waits |
+//! | by another client | waits, and is told so |
 
 use std::future::Future;
 use std::pin::Pin;

@@ -1,18 +1,24 @@
-//! What errors and panics advise when a call waits for its own process.
+//! What errors and panics advise: a hint appears only where following it can help.
 
+use std::net::TcpListener;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use distlock::settings::LockOptions;
 use distlock::tasks::LockScope;
 use distlock::testing::MemoryStore;
 use distlock::{LockClient, LockError, LockErrorKind};
-use testkit::Store;
+use futures_util::{StreamExt, stream};
+use testkit::{Store, on_every_store, unique_key};
 use tokio::time::sleep;
 
-use crate::common::{LONG, LockText, literal, ms};
+use crate::common::{ANSWERED, LONG, LockText, connected, literal, ms};
 
 const SHARED: LockOptions = LockOptions::new().shared();
 const TWO: LockOptions = LockOptions::new().max_holders(2);
+
+on_every_store! {
+    call_under_the_same_key_of_another_client_is_told_that_only_clones_reenter,
+}
 
 #[track_caller]
 fn assert_says(error: &LockError, said: &[&str], unsaid: &[&str]) {
@@ -150,6 +156,145 @@ async fn deadlock_is_suggested_if_one_holder_stays_while_others_change() {
 
     first.and(second).unwrap();
     assert_says(&stricter.unwrap_err(), &["likely self-deadlock"], &[]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn try_lock_is_told_only_that_this_process_holds_the_lock() {
+    let client = LockClient::in_memory();
+    let _first_click = client.on("order").acquire().await.unwrap();
+    let second_click = || client.on("order").wait(ms(0)).run(|_| async {});
+
+    let alone = second_click().await;
+    let under_another_key = client.on("customer").run(|_| second_click()).await.unwrap();
+
+    for error in [alone.unwrap_err(), under_another_key.unwrap_err()] {
+        assert!(error.is_busy(), "{error}");
+        assert!(error.to_string().ends_with("); this process holds the lock"), "{error}");
+    }
+}
+
+async fn call_under_the_same_key_of_another_client_is_told_that_only_clones_reenter(store: Store) {
+    let (key, outer, inner) = (unique_key("two"), store.client(), connected(&store).await);
+
+    for wait in [ms(0), ANSWERED] {
+        let call = outer.on(&key).wait(LONG).run(|_| inner.on(&key).wait(wait).run(|_| async {}));
+
+        let error = call.await.unwrap().unwrap_err();
+
+        assert_says(&error, &["through another LockClient", "a clone"], &["try again", "`wait`"]);
+    }
+}
+
+/// A program that moves to another store takes each key in both.
+#[tokio::test(start_paused = true)]
+async fn same_key_in_another_store_is_not_blamed() {
+    let (old, new) = (LockClient::in_memory(), Store::memory());
+    let (client, _held) = (new.client(), new.client().on("order").acquire().await.unwrap());
+
+    let call = old.on("order").run(|_| client.on("order").run(|_| async {}));
+
+    assert_says(&call.await.unwrap().unwrap_err(), &["raise `wait`"], &["LockClient"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn min_hold_of_the_call_or_of_the_holder_is_named_instead_of_a_longer_wait() {
+    let store = Store::memory();
+    let (client, other) = (store.client(), store.client());
+    let minimum = LockOptions::new().min_hold(LONG * 10);
+    client.on("marked").options(minimum.clone()).run(|_| async {}).await.unwrap();
+    let _held = other.on("plain").acquire().await.unwrap();
+
+    for wait in [ms(0), ms(100)] {
+        let both = client.lock_all([literal("free"), literal("plain")]).options(minimum.clone());
+        for refused in [
+            client.on("marked").wait(wait).acquire().await,
+            other.on("marked").wait(wait).acquire().await,
+            client.on("plain").options(minimum.clone()).wait(wait).acquire().await,
+            both.wait(wait).acquire().await,
+        ] {
+            assert_says(&refused.unwrap_err(), &["min_hold"], &["`wait`", "ended"]);
+        }
+        assert_says(&client.on("plain").wait(wait).acquire().await.unwrap_err(), &[], &["min_"]);
+    }
+    let behind_its_own_process = other.on("plain").options(minimum).wait(ms(100)).acquire().await;
+    assert_says(&behind_its_own_process.unwrap_err(), &["min_hold", "this process"], &["`wait`"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn nested_calls_that_time_out_are_told_that_others_were_ahead() {
+    let client = LockClient::in_memory();
+    let item = |_| client.on("batch").run(|_| sleep(ms(20)));
+    let concurrently = |_| futures_util::future::try_join_all((0..200).map(item));
+    let between_items = async |_| {
+        let mut items = stream::iter(0..3).map(item).buffer_unordered(3);
+        items.next().await.unwrap().unwrap();
+        item(3).await
+    };
+    let in_a_loop = async |_| {
+        for number in 0..200 {
+            item(number).await.unwrap();
+        }
+    };
+
+    let late = client.on("batch").run(concurrently).await.unwrap().unwrap_err();
+    let stalled = client.on("batch").run(between_items).await.unwrap().unwrap_err();
+    client.on("batch").run(in_a_loop).await.unwrap();
+
+    for error in [late, stalled] {
+        assert!(error.is_busy(), "{error}");
+        assert_says(&error, &["other nested calls", "ahead", "one at a time"], &["whole wait"]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn loss_says_whether_the_function_completed() {
+    let store = Store::memory();
+    let client = store.client();
+    for (work, completed) in [(ms(0), true), (LONG * 10, false)] {
+        let call = client.on("order").strict().run(async |_| {
+            store.remove("order").await;
+            sleep(work).await;
+        });
+
+        let error = call.await.unwrap_err();
+
+        assert_eq!(error.kind(), LockErrorKind::Lost { completed });
+        assert_eq!(error.to_string().contains("function completed"), completed, "{error}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn longer_queue_is_advised_only_while_the_store_is_available() {
+    for is_down in [false, true] {
+        let store = MemoryStore::new();
+        let client = LockClient::builder().memory_store(store.clone()).build().unwrap();
+        store.insert_foreign("order", "another program", Some(LONG * 10));
+        if is_down {
+            store.go_down();
+        }
+        let call = async |delay| {
+            sleep(delay).await;
+            client.on("order").max_waiters(1).acquire().await.unwrap_err()
+        };
+
+        let (_, error) = tokio::join!(call(ms(0)), call(ms(2_000)));
+
+        assert_eq!(error.kind(), LockErrorKind::QueueFull, "{error}");
+        assert_eq!(error.to_string().contains("raise max_waiters"), !is_down, "{error}");
+    }
+}
+
+#[tokio::test]
+async fn slow_store_is_not_taken_for_a_deadlock() {
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let slow = LockClient::builder().url(format!("redis://{}", silent.local_addr().unwrap()));
+    let slow = slow.connect_timeout(LONG).response_timeout(LONG).build().unwrap();
+
+    let outer = LockClient::in_memory();
+    let call = outer.on("customer").run(|_| slow.on("order").wait(ms(100)).run(|_| async {}));
+
+    let error = call.await.unwrap().unwrap_err();
+    assert_says(&error, &["before the store could answer", "raise `wait`"], &["deadlock"]);
 }
 
 /// This is what `unwrap` and a `?` in `main` print.

@@ -81,10 +81,11 @@ async fn timeout_on_a_lock_of_this_process_names_the_likely_self_deadlock(store:
     let (key, client) = (unique_key("self"), store.client());
     let _guard = client.on(&key).acquire().await.unwrap();
 
-    for wait in [ms(0), ms(50)] {
+    for (wait, may_be_stuck) in [(ms(0), false), (ms(50), true)] {
         let error = client.on(&key).wait(wait).acquire().await.unwrap_err();
         assert_eq!(error.kind(), LockErrorKind::Timeout);
-        assert!(error.to_string().contains("likely self-deadlock"), "{error}");
+        assert!(error.to_string().contains("this process holds the lock"), "{error}");
+        assert_eq!(error.to_string().contains("likely self-deadlock"), may_be_stuck, "{error}");
     }
 }
 

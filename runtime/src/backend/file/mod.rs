@@ -65,8 +65,8 @@ impl Backend for FileBackend {
             shared: Err("the file store does not support read locks or semaphores: use Redis or \
                          PostgreSQL"),
             min_hold: Err(
-                "file locks end with their process, so min_hold is not supported: use a store with \
-                 a server",
+                "file locks end with their process, so min_hold is not supported: use Redis or \
+                 PostgreSQL",
             ),
             detach: Err(BOUND_TO_PROCESS),
             admin: Err(BOUND_TO_PROCESS),
@@ -222,7 +222,7 @@ impl Channel for FileChannel {
 }
 
 const BOUND_TO_PROCESS: &str = "file locks belong to their process, and cannot be detached, listed or unlocked \
-                                by force: use a store with a server";
+                                by force: use Redis or PostgreSQL";
 
 /// How often held files are checked, so that a removal is noticed within a second.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);

@@ -71,5 +71,5 @@ pub(super) fn remaining(expires: Timestamp, now: Timestamp) -> Duration {
 }
 
 fn foreign(what: &str) -> StoreError {
-    StoreError::new(StoreErrorKind::Foreign, format!("the key holds {what}: choose another key"))
+    StoreError::new(StoreErrorKind::Foreign, format!("the key holds {what}"))
 }

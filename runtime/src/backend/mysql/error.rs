@@ -152,4 +152,5 @@ pub(super) fn is_demoted(error: &ServerError) -> bool {
 /// "Subquery returns more than 1 row", which only the role check of a step can cause.
 const ROLE_CHECK_FAILED: u16 = 1242;
 
-const ADD_TLS: &str = "add ?ssl-mode=REQUIRED to the URL, which needs the feature \"tls\", \"tls-ring\" or \"tls-aws-lc-rs\"";
+/// If that URL needs a feature, its own error says which.
+const ADD_TLS: &str = "add ?ssl-mode=REQUIRED to the URL";

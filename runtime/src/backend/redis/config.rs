@@ -232,7 +232,9 @@ mod tests {
         let error = config_from_url("rediss://:secret@db.example/").unwrap_err();
         assert_eq!(
             &*error.message,
-            "rediss: URLs need the feature \"tls\", \"tls-ring\" or \"tls-aws-lc-rs\" of distlock"
+            "rediss: URLs need the feature \"tls-aws-lc-rs\" or \"tls-ring\" of distlock: choose the \
+             provider that your program already has (see cargo tree), because a second one makes \
+             rustls's ClientConfig::builder() panic"
         );
     }
 

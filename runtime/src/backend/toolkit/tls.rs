@@ -159,10 +159,10 @@ pub(crate) fn provider() -> StoreResult<Arc<CryptoProvider>> {
     ];
     let installed = CryptoProvider::get_default().cloned();
     installed.or_else(|| built_in.first().map(|make| Arc::new(make()))).ok_or_else(|| {
-        StoreError::permanent(
-            "TLS has no cryptography provider: enable the feature \"tls-ring\" or \
-             \"tls-aws-lc-rs\" of distlock, or call CryptoProvider::install_default first",
-        )
+        StoreError::permanent(format!(
+            "TLS has no cryptography provider: call CryptoProvider::install_default first, or enable {}",
+            super::tls_parameters::TLS_FEATURES
+        ))
     })
 }
 

@@ -84,7 +84,7 @@ impl LockClient {
             settings.resolve(Capacity::ONE)?;
             // Several holders have no fencing tokens.
             settings.fencing &= detached.kind.is_exclusive();
-            let Lock { key, kind, .. } = &detached;
+            let key = &detached.key;
             let is_supported = client.capabilities.admin.and(client.capabilities.detach);
             is_supported.map_err(|reason| LockError::config(reason).with_key(key))?;
             let begun_at = client.now();
@@ -101,7 +101,7 @@ impl LockClient {
                     // An `attach` does not queue, so it knows of no other callers.
                     let (mut report, history, call) = Default::default();
                     let verdict = refusal.verdict(client, key, &mut report, &history, &call);
-                    let error = refusal.error(verdict, client, key, *kind, &report);
+                    let error = refusal.error(verdict, client, key, &settings, &report);
                     warn_if_cut_short(&error);
                     Err(error.with_waited(client.now().since(begun_at)))
                 }

@@ -91,7 +91,8 @@ pub(crate) fn unknown_parameter(name: &str, reason: &str, known: &[&str]) -> Loc
         format!("the parameters here are {}", quoted.join(", "))
     };
     let remedy = match nearest(name, known.iter().copied()) {
-        Some(meant) => &format!("did you mean `<{meant}>`?"),
+        // Only the name: a whole placeholder would lack the type that the template may have.
+        Some(meant) => &format!("did you mean `{meant}`?"),
         None => "mount the layer on routes that have it, with MethodRouter::route_layer",
     };
     let message =

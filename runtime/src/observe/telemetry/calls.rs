@@ -34,7 +34,7 @@ pub(crate) fn min_hold_ignored(names: BTreeSet<&str>) {
             WARN,
             "the keys of one call declare different values of min_hold, but the first applies to all \
              of them, so a rate limit may be exceeded: stack two #[distributed_lock] attributes, or \
-             nest two calls, with one key in each",
+             make one call inside another, with one key in each",
             "distlock.lock_names" = names
         );
     }

@@ -17,8 +17,8 @@ pub(crate) fn explain(error: &RedisError, address: &str) -> StoreError {
         ("WRONGTYPE", _) => (
             Foreign,
             format!(
-                "at redis {address} the key holds a value of another type: if Java locks it \
-                 with Redisson, write redisson+ before the URL; otherwise choose another key"
+                "at redis {address} the key holds a value of another type (to share locks with \
+                 Redisson, write redisson+ before the URL)"
             ),
         ),
         ("FENCE", _) => return no_token(address),

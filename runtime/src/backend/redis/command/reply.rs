@@ -222,9 +222,8 @@ pub(super) fn foreign(from: &ConnectionState) -> StoreError {
     StoreError::new(
         StoreErrorKind::Foreign,
         format!(
-            "at redis {from} the key holds a string without TTL or a value of another type, \
-             not a lock: give another library's lock a TTL, write redisson+ before the URL for a \
-             Redisson lock, or choose another key"
+            "at redis {from} the key holds a string without TTL or a value of another type \
+             (to share locks with Redisson, write redisson+ before the URL)"
         ),
     )
 }

@@ -6,6 +6,7 @@
 use super::service::Sentinels;
 use crate::backend::redis::url::{Reader, address, info, login_of};
 use crate::backend::toolkit::authentication::Authenticator;
+use crate::backend::toolkit::tls_parameters::TLS_FEATURES;
 use crate::backend::toolkit::url::StoreUrl;
 
 pub(crate) fn read(url: &mut StoreUrl) -> Result<Sentinels, String> {
@@ -37,7 +38,7 @@ pub(crate) fn read(url: &mut StoreUrl) -> Result<Sentinels, String> {
         Some("no" | "false") => false,
         Some("yes" | "true") if cfg!(feature = "rustls") => true,
         Some("yes" | "true") => {
-            return Err("sentinel_tls needs the feature \"tls\", \"tls-ring\" or \"tls-aws-lc-rs\" of distlock".to_owned());
+            return Err(format!("sentinel_tls needs {TLS_FEATURES}"));
         }
         Some(_) => return Err(reader.unusable("sentinel_tls must be yes or no")),
     };
