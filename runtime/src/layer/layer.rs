@@ -264,6 +264,7 @@ impl LockLayer {
     }
 
     /// Also locks requests that match no route. Use this when the router's fallback does real work.
+    /// Mount the layer with `Router::layer`, because `route_layer` never sees such requests.
     ///
     /// Defaults to off: such requests pass through without contacting the store. The first one that
     /// gets a response other than 404, 405 or gRPC's `UNIMPLEMENTED` is logged as a warning.
@@ -355,11 +356,17 @@ impl LockLayer {
         BufferedLockLayer { settings: self.settings }
     }
 
-    /// Validates the settings, including the client's defaults. Call it at startup.
+    /// Validates the settings, including the client's defaults, and checks that the store supports
+    /// them. Call it at startup. It sends no request.
+    ///
+    /// The keys of a [key function](Self::with_key) may override the client's defaults, so only the
+    /// layer's own options are then checked against the store. That check is skipped if the layer is
+    /// disabled, or its `LockClient` is read-only.
     ///
     /// # Errors
     ///
-    /// `Config`: a setting is invalid; the message names it.
+    /// `Config`: a setting is invalid, or the store cannot honour it, such as a `lease` of one second
+    /// on etcd. The message names the setting.
     ///
     /// # Examples
     ///
@@ -396,7 +403,7 @@ impl LockLayer {
     /// let locks = LockClient::in_memory();
     /// let layer = LockLayer::new(&locks, "stock:lock:<skuid as u64>");
     /// let error = layer.check_path("/skus/{sku_id}/deduct").unwrap_err();
-    /// assert!(error.to_string().contains("did you mean `<sku_id>`?"));
+    /// assert!(error.to_string().contains("did you mean `sku_id`?"));
     /// # }
     /// ```
     pub fn check_path(&self, path: &str) -> Result<(), LockError> {
