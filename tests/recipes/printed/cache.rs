@@ -21,7 +21,7 @@ async fn cached(db: &PgPool, sku_id: i64) -> sqlx::Result<Option<i64>> {
     sqlx::query_scalar(fresh).bind(sku_id).fetch_optional(db).await
 }
 
-#[distributed_lock(key = "revenue:lock:<sku_id>", wait = "30s")]
+#[distributed_lock(key = "revenue:lock:<sku_id>", wait = "15s")]
 async fn refill(db: &PgPool, sku_id: i64) -> Result<i64, Error> {
     // The previous holder may have filled the cache while this call waited.
     if let Some(cents) = cached(db, sku_id).await? {

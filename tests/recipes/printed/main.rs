@@ -13,7 +13,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     locks.install_default()?; // The attribute uses this client.
     let db = sqlx::PgPool::connect(&setting("DATABASE_URL")?).await?;
 
-    let app = service::with_layers(stock::routes(db), Duration::from_secs(30));
+    let app = service::with_layers(stock::routes(db), Duration::from_secs(20));
     let listener = tokio::net::TcpListener::bind(setting("ADDRESS")?).await?;
     #[cfg(unix)]
     let mut terminate = signal::unix::signal(signal::unix::SignalKind::terminate())?;
