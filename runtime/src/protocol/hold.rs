@@ -255,7 +255,7 @@ impl HoldState {
         let left = self.deadline().since(now);
         let pause = (shortest * 2u32.pow(self.failures.min(3).into())).min(left / 4).max(shortest);
         self.failures = self.failures.saturating_add(1);
-        // A holder that renews often has less time to wait for the store, so it retries more often too.
+        // A holder that must stop before its deadline has a short interval, and so retries more often.
         self.renew_at = now + pause.min(self.interval(self.lease) / 2).min(LONGEST_PAUSE);
     }
 

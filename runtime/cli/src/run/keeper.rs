@@ -222,7 +222,7 @@ impl Keeper<'_> {
                 job.signal(Signal::SIGTERM);
                 kill_at = Some(Instant::now() + lease / 3);
             }
-            // The time to exit is a part of the lease, and may be minutes. A loss ends it early.
+            // The command may have minutes to exit. If the lock is lost meanwhile, cut that time short.
             if is_lost && lock.is_some_and(|guard| guard.is_lost()) {
                 kill_at = kill_at.map(|at| at.min(Instant::now() + AFTER_LOSS));
             }
