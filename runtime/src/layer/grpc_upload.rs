@@ -1,7 +1,8 @@
 //! Makes the body of a gRPC request fail if its client has not sent all of it.
 //!
-//! tonic reads a stream that was reset with `CANCEL` as complete, and hyper one that was reset with
-//! `NO_ERROR`. A method that outlives its client would then commit a part of an upload as the whole.
+//! tonic reads a stream that was reset with `CANCEL` as complete, and hyper before 1.13 one that was
+//! reset with `NO_ERROR`. A method that outlives its client would then commit a part of an upload as
+//! the whole.
 
 use std::any::Any;
 use std::mem;
@@ -63,7 +64,7 @@ impl Body for Upload {
             return Poll::Ready(was_dropped.then(aborted));
         }
         match ready!(Pin::new(&mut self.body).poll_frame(cx)) {
-            Some(Err(status)) if status.code() == Code::Cancelled => Poll::Ready(Some(aborted())),
+            Some(Err(status)) if is_reset(&status) => Poll::Ready(Some(aborted())),
             // Either a reset with `NO_ERROR`, or a body that never announces its end. After a
             // reset, hyper drops the request as soon as it is pending.
             None if !self.body.is_end_stream() => {
@@ -82,4 +83,11 @@ impl Body for Upload {
     fn size_hint(&self) -> SizeHint {
         self.body.size_hint()
     }
+}
+
+/// Whether `status` reports that the stream was reset. tonic gives a reset with `NO_ERROR` the code
+/// `Internal`. Only the message tells that from the error of a layer further out, which is passed on.
+fn is_reset(status: &Status) -> bool {
+    status.code() == Code::Cancelled
+        || status.code() == Code::Internal && status.message().starts_with("h2 protocol error")
 }
