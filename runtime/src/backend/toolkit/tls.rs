@@ -159,10 +159,11 @@ pub(crate) fn provider() -> StoreResult<Arc<CryptoProvider>> {
     ];
     let installed = CryptoProvider::get_default().cloned();
     installed.or_else(|| built_in.first().map(|make| Arc::new(make()))).ok_or_else(|| {
-        StoreError::permanent(format!(
-            "TLS has no cryptography provider: call CryptoProvider::install_default first, or enable {}",
-            super::tls_parameters::TLS_FEATURES
-        ))
+        StoreError::permanent(
+            "TLS has no cryptography provider: call CryptoProvider::install_default first, or \
+             enable distlock's feature for the provider that your program already has, \
+             \"tls-aws-lc-rs\" or \"tls-ring\"",
+        )
     })
 }
 
