@@ -36,7 +36,8 @@ pub(super) fn report(
 /// cannot be printed so that it is safe to copy.
 fn unlock_command(store: &StoreArguments, key: &str, owner: &str) -> Option<String> {
     let mut words = vec!["distlock", "unlock", "--owner", owner];
-    if let Some(file) = &store.url_file {
+    // A pipe, as from `<(…)`, cannot be read again.
+    if let Some(file) = store.url_file.as_ref().filter(|file| file.is_file()) {
         words.extend(["--url-file", file.to_str()?]);
     }
     words.extend(key.starts_with('-').then_some("--"));
