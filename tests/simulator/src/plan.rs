@@ -95,7 +95,9 @@ impl Plan {
             Tasks,
         ];
         let odds = dice.pick(&[2, 3, 5]);
-        let features = all.into_iter().filter(|_| dice.one_in(odds)).collect();
+        let features: Vec<_> = all.into_iter().filter(|_| dice.one_in(odds)).collect();
+        // Only `distlock run` renews often, and it never extends a lease.
+        let renews_often = seed % 7 == 4 && !features.contains(&Extend);
         let has_faults = dice.one_in(2);
         let faults = Fault::ALL.into_iter().filter(|_| has_faults && dice.one_in(3)).collect();
         let lease = || ms(dice.pick(&[100, 300, 1_000, 1_000, 3_000, 10_000, 30_000, 90_000]));
@@ -122,7 +124,7 @@ impl Plan {
             handoff: dice.pick(&[(1024, ms(20)), (1024, ms(20)), (3, ms(500)), (0, ms(0))]),
             latency: ms(latency.as_millis() as u64),
             has_drift: dice.one_in(4),
-            renews_often: seed % 7 == 4,
+            renews_often,
         }
     }
 
