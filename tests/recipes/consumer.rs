@@ -100,6 +100,8 @@ async fn short_pause_of_redis_does_not_end_the_process() {
     server.pause();
     sleep(Duration::from_secs(3)).await;
     server.resume();
+    // A server that resumes sends SIGCHLD, which can interrupt this process's next blocking read.
+    until("Redis answers", async || server.try_run::<()>(&["PING"]).is_ok()).await;
 
     let id = send(&server, "1");
     until("the consumer still runs", async || done(&server).contains(&id)).await;
