@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::batch::acquire::Acquire;
 use super::batch::fenced_acquire::FencedAcquire;
-use super::batch::release::{self, Release};
+use super::batch::release::{self, ExclusiveRelease};
 use super::batch::{Batches, renew};
 use super::command::group::Admission;
 use super::command::request::{AcquireMode, Request};
@@ -222,7 +222,7 @@ impl Channel for RedisChannel {
         }
         let (releases, connection) =
             (Arc::clone(&self.batches.releases), Arc::clone(&self.connection));
-        let release = Release { lock: lock.clone(), claim };
+        let release = ExclusiveRelease { lock: lock.clone(), claim };
         let releasing = Box::pin(async move {
             Ok(reply::served(releases.submit(&connection, release).await?)?.released)
         });
@@ -319,7 +319,7 @@ impl NodeChannel for RedisChannel {
     fn free(&self, lock: &Lock) -> BoxFuture<StoreResult<Freed>> {
         let (releases, connection) =
             (Arc::clone(&self.batches.releases), Arc::clone(&self.connection));
-        let release = Release { lock: lock.clone(), claim: Duration::ZERO };
+        let release = ExclusiveRelease { lock: lock.clone(), claim: Duration::ZERO };
         let freeing =
             Box::pin(async move { reply::served(releases.submit(&connection, release).await?) });
         self.remembered(lock, Duration::ZERO, freeing, |freed| &freed.released)

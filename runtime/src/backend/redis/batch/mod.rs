@@ -22,7 +22,7 @@ pub(crate) mod scripted;
 #[derive(Default)]
 pub(crate) struct Batches {
     pub(crate) acquires: Arc<Batcher<acquire::Acquire>>,
-    pub(crate) releases: Arc<Batcher<release::Release>>,
+    pub(crate) releases: Arc<Batcher<release::ExclusiveRelease>>,
     pub(crate) groups: Arc<group::GroupBatches>,
 }
 

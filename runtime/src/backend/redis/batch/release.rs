@@ -16,12 +16,12 @@ use crate::backend::toolkit::batch::{Batched, fail_all};
 use crate::backend::{BoxFuture, Freed, Lock, Released, StoreErrorKind, StoreResult};
 
 /// Ends one owner's exclusive hold, even if the caller is cancelled before the batch is sent.
-pub(crate) struct Release {
+pub(crate) struct ExclusiveRelease {
     pub(crate) lock: Lock,
     pub(crate) claim: Duration,
 }
 
-impl Batched for Release {
+impl Batched for ExclusiveRelease {
     type Link = Connection;
     type Reply = Option<Freed>;
 
@@ -84,7 +84,9 @@ pub(crate) fn one(
         return leave(connection, lock, Admission { claim, ..connection.server.admission() });
     }
     let (connection, lock) = (Arc::clone(connection), lock.clone());
-    Box::pin(async move { reply::served(Release { lock, claim }.alone(&connection).await?) })
+    Box::pin(
+        async move { reply::served(ExclusiveRelease { lock, claim }.alone(&connection).await?) },
+    )
 }
 
 fn leave(

@@ -8,7 +8,7 @@ use super::router::{ClusterRouter, RouteError};
 use super::send_order::SendPosition;
 use crate::backend::redis::batch::Batches;
 use crate::backend::redis::batch::acquire::Acquire;
-use crate::backend::redis::batch::release::Release;
+use crate::backend::redis::batch::release::ExclusiveRelease;
 use crate::backend::redis::command::fence::FenceKey;
 use crate::backend::redis::command::reply;
 use crate::backend::redis::command::request::{Declared, Request};
@@ -47,7 +47,7 @@ impl ClusterRouter {
         if let Some((connection, batches)) = self.batches_for(lock) {
             // Keeps a delayed acquire of this owner from being sent.
             self.nodes.order.position(&lock.owner, Role::Ends);
-            let release = Release { lock: lock.clone(), claim };
+            let release = ExclusiveRelease { lock: lock.clone(), claim };
             let answer = batches.releases.submit(connection, release).await;
             if let Some(freed) = answer.inspect_err(|error| self.note_failure(error))? {
                 return Ok(freed);
