@@ -41,6 +41,13 @@ struct Questions {
     rehearsal: Range<usize>,
 }
 
+/// The replies to [`Questions`].
+struct Answers {
+    asked: Questions,
+    replies: Vec<Value>,
+    greeting: Greeting,
+}
+
 /// Asks the questions, and records the answers in `server`.
 pub(super) async fn introduce(
     server: &Server,
@@ -51,16 +58,40 @@ pub(super) async fn introduce(
     if dialect != Dialect::Resp3 {
         server.learn(Fact::Proxied);
     }
-    let asked = Questions::new(server, found, dialect);
-    if asked.pipeline.is_empty() {
-        // The `redis` crate refuses to send that.
-        return Ok(ServerRole::Primary);
+    let answers = loop {
+        let asked = Questions::new(server, found, dialect);
+        if asked.pipeline.is_empty() {
+            // The `redis` crate refuses to send that.
+            return Ok(ServerRole::Primary);
+        }
+        let answers = asked.send(dialed, found).await?;
+        if check_server(server, &answers, found)? == ServerRole::Replica {
+            return Ok(ServerRole::Replica);
+        }
+        if dialect == Dialect::KeysOnly || !answers.lacks_eval() {
+            break answers;
+        }
+        // Without `EVAL` the permissions have three replies, so this repeats only once.
+        server.learn(Fact::LacksEval);
+    };
+    note_facts(server, &answers, address);
+    if check_permissions(server, dialed, &answers, address).await? == ServerRole::Replica {
+        return Ok(ServerRole::Replica);
     }
-    let replies = dialed.redis.send_packed_commands(&asked.pipeline, 0, asked.pipeline.len()).await;
-    let replies = replies.map_err(|error| hung_up(&error, found, dialect))?;
-    let to = |question: &Range<usize>| replies.get(question.clone()).unwrap_or_default();
+    // After the permissions, whose error names all that is missing.
+    if let replies @ [_, ..] = answers.to(&answers.asked.rehearsal) {
+        finish_rehearsal(server, &dialed.redis, replies, address).await?;
+    }
+    Ok(ServerRole::Primary)
+}
 
-    let greeting = Greeting::read(to(&asked.hello).first().unwrap_or(&Value::Nil));
+/// Fails if the server cannot keep locks, or not yet. Otherwise returns the role that it shows.
+fn check_server(
+    server: &Server,
+    answers: &Answers,
+    found: &FoundServer,
+) -> StoreResult<ServerRole> {
+    let (address, greeting) = (&found.address, &answers.greeting);
     if greeting.is_sentinel {
         let text = format!(
             "redis at {address} is a sentinel: write redis-sentinel://{address}/service (needs the \
@@ -75,41 +106,36 @@ pub(super) async fn introduce(
         // Its transaction covers only the keys that a script declares.
         server.learn(Fact::DeclaresKeys);
     }
-    // Not that of `HELLO`, which proxies refuse in many ways.
-    let others = replies.iter().enumerate().filter(|(index, _)| !asked.hello.contains(index));
-    let refusals: Vec<_> = others.filter_map(|(_, reply)| error::in_reply(reply)).collect();
-    if !server.is_routed && (greeting.is_replica || refusals.iter().any(error::is_from_replica)) {
+    let is_replica =
+        greeting.is_replica || answers.refusals().any(|it| error::is_from_replica(&it));
+    if is_replica && !server.is_routed {
         return Ok(ServerRole::Replica);
     }
-    let ends_attempt = |it: &&RedisError| error::is_not_ready(it) || error::code(it) == "NOAUTH";
-    if let Some(refusal) = refusals.iter().find(ends_attempt) {
-        return Err(error::explain(refusal, address));
+    let ends_attempt = |it: &RedisError| error::is_not_ready(it) || error::code(it) == "NOAUTH";
+    if let Some(refusal) = answers.refusals().find(ends_attempt) {
+        return Err(error::explain(&refusal, address));
     }
-    if let Some(refusal) = to(&asked.database).iter().find_map(error::in_reply) {
+    if let Some(refusal) = answers.to(&answers.asked.database).iter().find_map(error::in_reply) {
         return Err(no_database(&refusal, found));
     }
+    Ok(ServerRole::Primary)
+}
 
-    // Without `EVAL` the permissions have three replies, so this repeats only once.
-    if let [in_full, _] = to(&asked.permissions)
-        && error::in_reply(in_full).is_some_and(|error| error::is_unknown_command(&error))
-        && dialect != Dialect::KeysOnly
-    {
-        server.learn(Fact::LacksEval);
-        return Box::pin(introduce(server, dialed, found)).await;
-    }
-
-    server.greeted(&greeting);
+/// Records what kind of server this is, and warns of settings that endanger locks.
+fn note_facts(server: &Server, answers: &Answers, address: &Arc<str>) {
+    let (greeting, sharding) = (&answers.greeting, answers.to(&answers.asked.sharding));
+    server.greeted(greeting);
     if !greeting.has_role {
         server.learn(Fact::HidesRole);
     }
-    if !greeting.is_familiar || sharding::has_own_rules(to(&asked.sharding)) {
+    if !greeting.is_familiar || sharding::has_own_rules(sharding) {
         server.learn(Fact::Proxied);
     }
-    if sharding::is_sharded(to(&asked.sharding)) {
+    if sharding::is_sharded(sharding) {
         server.learn(Fact::Sharded);
     }
     // The keys of that question are spread over the slots, so a cluster of one shard passes.
-    let is_moved = refusals.iter().any(|it| error::code(it) == "MOVED");
+    let is_moved = answers.refusals().any(|it| error::code(&it) == "MOVED");
     // A routed server is known to be part of a cluster, and its redirects are followed.
     if is_moved && server.learn(Fact::Redirects) && !server.is_routed {
         server.warn(StoreWarning::PartOfCluster { address: Arc::clone(address) });
@@ -119,34 +145,41 @@ pub(super) async fn introduce(
                     a lock can have two holders: let all clients use the same server";
         server.warn(StoreWarning::Setting { address: Arc::clone(address), text: text.to_owned() });
     }
-    if let [memory] = to(&asked.eviction) {
+    if let [memory] = answers.to(&answers.asked.eviction) {
         server.note_eviction(evicting_policy(memory));
     }
-    if let [.., in_full, by_hash] = to(&asked.permissions) {
-        let permissions = if server.config.settings.is_read_only {
-            Permissions::read_for_looking(in_full, address)?
-        } else {
-            Permissions::read(in_full, by_hash, address)?
-        };
-        if permissions.is_read_only && !server.is_routed {
-            return Ok(ServerRole::Replica);
-        }
-        let mut replicas = to(&asked.replicas).first().cloned();
-        if replicas.is_none() && permissions.reads_settings && minds_replicas(server, dialect) {
-            let reply = dialed.redis.send_packed_command(&replicas_question()).await;
-            replicas = Some(reply.map_err(|error| error::explain(&error, address))?);
-        }
-        if replicas.as_ref().is_some_and(has_writable_replicas) {
-            server.learn(Fact::WritableAsReplica);
-        }
-        server.revise(Fact::CannotPublish, permissions.denies("publish"));
-        server.revise(Fact::CannotPublishSharded, permissions.denies("spublish"));
-        server.note_permissions(address);
+}
+
+/// Records the user's permissions if they were asked for, and fails if locks need more. Returns the
+/// role, since a replica that hides it still refuses the writes of that question.
+async fn check_permissions(
+    server: &Server,
+    dialed: &mut Dialed,
+    answers: &Answers,
+    address: &Arc<str>,
+) -> StoreResult<ServerRole> {
+    let [.., in_full, by_hash] = answers.to(&answers.asked.permissions) else {
+        return Ok(ServerRole::Primary);
+    };
+    let permissions = if server.config.settings.is_read_only {
+        Permissions::read_for_looking(in_full, address)?
+    } else {
+        Permissions::read(in_full, by_hash, address)?
+    };
+    if permissions.is_read_only && !server.is_routed {
+        return Ok(ServerRole::Replica);
     }
-    // After the permissions, whose error names all that is missing.
-    if let replies @ [_, ..] = to(&asked.rehearsal) {
-        finish_rehearsal(server, &dialed.redis, replies, address).await?;
+    let mut replicas = answers.to(&answers.asked.replicas).first().cloned();
+    if replicas.is_none() && permissions.reads_settings && minds_replicas(server, dialed.dialect) {
+        let reply = dialed.redis.send_packed_command(&replicas_question()).await;
+        replicas = Some(reply.map_err(|error| error::explain(&error, address))?);
     }
+    if replicas.as_ref().is_some_and(has_writable_replicas) {
+        server.learn(Fact::WritableAsReplica);
+    }
+    server.revise(Fact::CannotPublish, permissions.denies("publish"));
+    server.revise(Fact::CannotPublishSharded, permissions.denies("spublish"));
+    server.note_permissions(address);
     Ok(ServerRole::Primary)
 }
 
@@ -213,6 +246,33 @@ impl Questions {
             self.pipeline.add_command(command);
         }
         start..self.pipeline.len()
+    }
+
+    async fn send(self, dialed: &mut Dialed, found: &FoundServer) -> StoreResult<Answers> {
+        let sent = dialed.redis.send_packed_commands(&self.pipeline, 0, self.pipeline.len()).await;
+        let replies = sent.map_err(|error| hung_up(&error, found, dialed.dialect))?;
+        let hello = replies.get(self.hello.clone()).and_then(<[Value]>::first);
+        let greeting = Greeting::read(hello.unwrap_or(&Value::Nil));
+        Ok(Answers { asked: self, replies, greeting })
+    }
+}
+
+impl Answers {
+    fn to(&self, question: &Range<usize>) -> &[Value] {
+        self.replies.get(question.clone()).unwrap_or_default()
+    }
+
+    /// The errors among the replies, except that of `HELLO`, which proxies refuse in many ways.
+    fn refusals(&self) -> impl Iterator<Item = RedisError> {
+        let replies = self.replies.iter().enumerate();
+        let others = replies.filter(|(index, _)| !self.asked.hello.contains(index));
+        others.filter_map(|(_, reply)| error::in_reply(reply))
+    }
+
+    /// Whether the permissions were asked for by `EVAL`, and the server does not know that command.
+    fn lacks_eval(&self) -> bool {
+        let [in_full, _] = self.to(&self.asked.permissions) else { return false };
+        error::in_reply(in_full).is_some_and(|error| error::is_unknown_command(&error))
     }
 }
 
