@@ -27,7 +27,8 @@ jobs:
           ${{ fromJSON((github.event_name == 'push' || github.event_name == 'pull_request')
           && '["", "deny workflow"]'
           || '["all_servers", "all_stores", "all_peers", "older_releases", "all_features platforms oldest_rust",
-          "lower_bounds docs_rs packages", "semver", "advisories", "providers loom", "simulator", "drill soak fuzz"]') }}
+          "lower_bounds docs_rs packages", "semver", "advisories", "providers loom", "mutex_order",
+          "simulator", "drill soak fuzz"]') }}
     steps:
       - uses: actions/checkout@v4
         with:

@@ -73,6 +73,23 @@ fn files_do_not_import_each_other_in_circles() {
     }
 }
 
+/// `.ci/run mutex_order` sees only the mutex of `util/mutex.rs`.
+#[test]
+fn mutexes_of_std_are_used_only_through_our_own() {
+    let is_lock = |path: &Vec<String>| {
+        // An import of the module `sync` counts too, since any lock could be named through it.
+        let path = path.join("::");
+        ["sync", "sync::Mutex", "sync::RwLock"]
+            .iter()
+            .any(|it| path.ends_with(&format!("std::{it}")))
+    };
+    let files = Files::read("runtime/src");
+    let users = files.paths.iter().filter(|(_, paths)| paths.iter().any(is_lock));
+    let users: Vec<_> = users.map(|(file, _)| file.as_str()).collect();
+    // `io_task` only tries to lock its mutex, so no thread can be stuck at it.
+    assert_eq!(users, ["backend::redis::connection::io_task", "util::mutex", "util::mutex_order"]);
+}
+
 /// The index of `module`'s layer in `LAYERS`.
 fn layer(module: &str) -> usize {
     let first = module.split("::").next().unwrap_or_default();
@@ -84,6 +101,8 @@ fn layer(module: &str) -> usize {
 /// The modules that have a file of their own, each with those that it imports.
 struct Files {
     imports: BTreeMap<String, BTreeSet<String>>,
+    /// All paths that each names. A path into another crate follows the module's own.
+    paths: BTreeMap<String, Vec<Vec<String>>>,
 }
 
 impl Files {
@@ -99,18 +118,24 @@ impl Files {
                 (module_of(path.strip_prefix(&root).unwrap()), tokens)
             })
             .collect();
-        let imports = sources
+        let paths: BTreeMap<_, _> = sources
             .iter()
             .map(|(module, tokens)| {
                 let mut paths = Vec::new();
                 let place =
                     if module == "lib" || module == "main" { Vec::new() } else { split(module) };
                 find_paths(tokens.clone(), &place, &mut paths);
+                (module.clone(), paths)
+            })
+            .collect();
+        let imports = paths
+            .iter()
+            .map(|(module, paths)| {
                 let imported = paths.iter().filter_map(|path| file_of(path, &sources));
                 (module.clone(), imported.filter(|import| import != module).collect())
             })
             .collect();
-        Self { imports }
+        Self { imports, paths }
     }
 
     /// The import cycles: the strongly connected components with more than one file.

@@ -7,7 +7,7 @@
 //! no increase to alert on, and exporters with an idle timeout drop series that are not updated.
 
 use std::collections::HashMap;
-use std::sync::{MutexGuard, Weak};
+use std::sync::Weak;
 use std::time::Duration;
 use std::{mem, process, thread};
 
@@ -15,7 +15,7 @@ use super::by_name::Snapshot;
 use super::duty;
 use super::metrics::{self, Gauges};
 use super::name::Name;
-use crate::util::mutex::Mutex;
+use crate::util::mutex::{Mutex, MutexGuard};
 
 /// A client, as the reporter sees it.
 pub(crate) trait Reported: Send + Sync {

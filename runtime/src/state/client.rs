@@ -1,6 +1,6 @@
 //! What all parts of one `LockClient` share.
 
-use std::sync::{Arc, MutexGuard, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use std::{fmt, io};
 
@@ -28,7 +28,7 @@ use crate::protocol::offer::HandOff;
 use crate::protocol::waiters::{Process, Waiters};
 use crate::util::clock::{Clock, Timestamp};
 use crate::util::instance::Instance;
-use crate::util::mutex::Mutex;
+use crate::util::mutex::{Mutex, MutexGuard};
 
 /// The shared state of a `LockClient`.
 pub(crate) struct ClientState {

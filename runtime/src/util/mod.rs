@@ -8,6 +8,8 @@ pub(crate) mod invariant;
 #[cfg(feature = "tracing")]
 mod muted;
 pub(crate) mod mutex;
+#[cfg(feature = "__simulator")]
+mod mutex_order;
 pub(crate) mod on_wake;
 pub(crate) mod own_thread;
 pub(crate) mod owner_id;

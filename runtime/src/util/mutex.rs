@@ -1,6 +1,11 @@
 //! A mutex that ignores poisoning.
 
-use std::sync::{self, MutexGuard, PoisonError};
+#[cfg(not(feature = "__simulator"))]
+pub(crate) use std::sync::MutexGuard;
+use std::sync::{self, PoisonError};
+
+#[cfg(feature = "__simulator")]
+pub(crate) use super::mutex_order::MutexGuard;
 
 /// The mutex of `std`, which stays usable after a thread has panicked while holding it.
 ///
@@ -15,6 +20,10 @@ impl<T> Mutex<T> {
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, T> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        let lock = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        #[cfg(feature = "__simulator")]
+        return MutexGuard::recording(lock);
+        #[cfg(not(feature = "__simulator"))]
+        lock()
     }
 }

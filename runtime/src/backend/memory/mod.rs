@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, MutexGuard, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use uuid::Uuid;
@@ -21,7 +21,7 @@ use super::{
     Renewed, Replaced, StoreError, StoreResult,
 };
 use crate::util::clock::{Clock, Timestamp, unix_micros};
-use crate::util::mutex::Mutex;
+use crate::util::mutex::{Mutex, MutexGuard};
 
 mod admin;
 pub(crate) mod entry;

@@ -9,12 +9,12 @@
 //!    proves that the value is gone and cannot be set again, or until its lease has expired.
 
 use std::collections::HashMap;
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::backend::{Lock, Renewal};
 use crate::util::clock::Timestamp;
-use crate::util::mutex::Mutex;
+use crate::util::mutex::{Mutex, MutexGuard};
 
 /// The value that a round writes to all nodes.
 pub(super) struct Ballot {

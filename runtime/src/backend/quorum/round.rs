@@ -1,7 +1,7 @@
 //! The state shared by all requests to a quorum: its nodes, and the ballots of its owners.
 
 use std::fmt;
-use std::sync::{Arc, MutexGuard, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use super::ballot::Ballots;
@@ -12,7 +12,7 @@ use super::requests::{Requests, return_early};
 use super::tally::majority;
 use crate::backend::{BoxFuture, DriverHome, Events, NodeChannel, StoreResult};
 use crate::util::clock::{Clock, Timestamp};
-use crate::util::mutex::Mutex;
+use crate::util::mutex::{Mutex, MutexGuard};
 
 /// The state shared by all channels of a client.
 pub(super) struct Quorum {

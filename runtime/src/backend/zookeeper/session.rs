@@ -7,8 +7,8 @@
 use std::fmt;
 use std::io;
 use std::process;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::sync::{Arc, MutexGuard};
 
 use tokio::runtime::{Handle, Runtime};
 use zookeeper_client::{Client, SessionState};
@@ -19,7 +19,7 @@ use super::nodes::Nodes;
 use crate::backend::toolkit::reporter::Reporter;
 use crate::backend::{StoreError, StoreResult};
 use crate::util::attempt::{Attempt, Report};
-use crate::util::mutex::Mutex;
+use crate::util::mutex::{Mutex, MutexGuard};
 use crate::util::own_thread;
 use crate::util::timeout::LastReply;
 

@@ -30,13 +30,13 @@
 
 use std::collections::VecDeque;
 use std::mem;
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
-use crate::util::mutex::Mutex;
+use crate::util::mutex::{Mutex, MutexGuard};
 use crate::util::task;
 
 #[cfg(test)]
