@@ -136,7 +136,7 @@ impl LockClient {
     /// use distlock::{LockClient, LockKey};
     ///
     /// let locks = LockClient::in_memory();
-    /// let accounts = [LockKey::literal("account:7"), LockKey::literal("account:3")];
+    /// let accounts = [LockKey::literal("account:lock:7"), LockKey::literal("account:lock:3")];
     /// locks.lock_all(accounts).run(|_held| async { "transferred" }).await?;
     /// # Ok(())
     /// # }
