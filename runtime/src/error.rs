@@ -31,7 +31,8 @@ use crate::util::shown::{OneLine, Quoted};
 /// twice.
 ///
 /// The default HTTP response for an error has that error in its extensions, so that
-/// [one middleware](crate::guide::routes#your-own-response) can log or format all lock errors.
+/// [one middleware](crate::guide::routes_in_depth#one-format-for-all-errors) can log or format all
+/// lock errors.
 #[derive(Clone)]
 pub struct LockError(Box<Inner>);
 

@@ -14,10 +14,11 @@ use crate::kit::{LONG, ask, grpc, hold, post};
 
 #[test]
 fn page_shows_the_files_that_run() {
-    let page = fs::read_to_string(repository().join("runtime/docs/routes.md")).unwrap();
+    let read = |page| fs::read_to_string(repository().join("runtime/docs").join(page)).unwrap();
+    let (page, in_depth) = (read("routes.md"), read("routes-in-depth.md"));
 
     assert!(page.contains(include_str!("../recipes/printed/own_response.rs")));
-    assert!(page.contains(include_str!("../recipes/printed/error_format.rs")));
+    assert!(in_depth.contains(include_str!("../recipes/printed/error_format.rs")));
 }
 
 mod own_response {

@@ -95,6 +95,23 @@ impl LockClient {
     /// # Ok(())
     /// # }
     /// ```
+    ///
+    /// # Speed and completeness
+    ///
+    /// To spare a busy Redis, most ways to list throttle the scan:
+    ///
+    /// | way to list | speed of the scan |
+    /// |---|---|
+    /// | `locks(prefix)`, `survey(prefix).once()` | full speed |
+    /// | `distlock ls`, `survey(prefix).once_paced(..)` | throttled to take 10 % of a busy server's time |
+    /// | `distlock watch`, the web page, `locks(prefix).paced()` | 25 pages a second, or on a busy server 1 % of its time. The oldest locks appear early, because their holders report them in a roll call |
+    ///
+    /// If the Redis user lacks `+info`, every server counts as busy.
+    /// [Performance](crate::guide::costs) has the measured effect on calls.
+    ///
+    /// Each `next()` of `locks(prefix)` returns one page of holders. A lock that is held throughout
+    /// the listing appears at least once, with one exception: **in Redis Cluster, a listing can
+    /// miss a lock whose slot moves meanwhile.**
     pub fn locks(&self, prefix: &str) -> LockPages {
         self.locks_under(&self.stored_prefix(prefix))
     }

@@ -37,6 +37,25 @@ impl LockClient {
     /// # Ok(())
     /// # }
     /// ```
+    ///
+    /// # What a survey can know
+    ///
+    /// On Redis, a survey asks every client for its holds and waits in a
+    /// [roll call](crate::guide::operating#what-a-survey-can-know). Other stores have no roll call.
+    ///
+    /// | | with a roll call (Redis) | without |
+    /// |---|---|---|
+    /// | a hold's age and name, "long hold", "leader" | reported by the holder | known only for locks of the `LockClient` that runs the survey |
+    /// | waiting callers, timeouts, "long wait" | reported by each process that waits | known from the store's queue, where standbys look like other waiters, and for callers of the `LockClient` that runs the survey |
+    /// | a dead or frozen holder | "silent" after two to four seconds, whatever its lease | "not renewed", once it has been watched for half a lease with `observe` or `--observe`. Never detected on ZooKeeper or in files |
+    ///
+    /// A survey has these limits:
+    ///
+    /// - Until it can tell whether a holder is alive, the holder shows as "held", and its field
+    ///   `is_judged` is false.
+    /// - It lists at most 1000 holders of one lock.
+    /// - Each `LockClient` reports only its oldest holds: up to 1000 for a survey that runs once,
+    ///   and between 10 and 500 for a live view.
     pub fn survey(&self, prefix: &str) -> Survey {
         let source = Source::new(self.clone(), Scope::Under(self.stored_prefix(prefix)));
         Survey { source, observed: Duration::ZERO }
