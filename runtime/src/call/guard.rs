@@ -73,6 +73,9 @@ impl LockGuard {
     /// calls on the key re-enter. If the lock is lost, the future is dropped, unless it has begun
     /// and the lock was acquired with [`OnLost::Signal`](crate::settings::OnLost::Signal).
     ///
+    /// A future in `a.scope(b.scope(..))` is inside both locks. If you acquire a guard inside a
+    /// locked function and use it elsewhere, its `scope` does not include that function's lock.
+    ///
     /// # Cancel safety
     ///
     /// Dropping the scope drops `future`; the lock stays with the guard.

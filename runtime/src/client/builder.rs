@@ -447,9 +447,26 @@ impl LockClientBuilder {
     /// Sets how many replicas of the Redis server (in a cluster, of the key's node) must
     /// acknowledge each acquire and renewal. So that no failover grants a lock twice, count every
     /// replica, even one that cannot be promoted: `WAIT` accepts an acknowledgement from any of them.
-    /// See [the costs and limits](crate::guide::quorum#waiting-for-replicas).
+    /// See [the limits](crate::guide::quorum#waiting-for-replicas).
     ///
     /// Defaults to 0: the client does not wait for replicas.
+    ///
+    /// # Clusters and quorums
+    ///
+    /// In a cluster, a request waits for the replicas of the primary that has the lock's key. A
+    /// quorum needs no replicas. If you give its nodes replicas and set `min_replicas`, each node's
+    /// answer waits for that node's own replicas.
+    ///
+    /// After a cluster has moved the lock's slot, the new node's replicas may lack the lock until
+    /// its next renewal, which is the first request that waits for them.
+    ///
+    /// # Costs
+    ///
+    /// `WAIT` blocks its connection. So each tokio runtime that takes locks opens one more
+    /// connection, in a cluster to each primary.
+    ///
+    /// Each acquire or renewal takes an extra round trip, and waits for the slowest of these
+    /// replicas, for at most a third of `response_timeout`.
     pub fn min_replicas(mut self, min_replicas: u32) -> Self {
         self.store_settings.min_replicas = min_replicas;
         self
@@ -476,6 +493,20 @@ impl LockClientBuilder {
     }
 
     /// Creates the client; it connects when it is first used.
+    ///
+    /// # Forks and snapshots
+    ///
+    /// A client that has not been used yet
+    /// [works in each forked process](crate::guide::shutdown#forks-and-snapshots). Instances that
+    /// are restored from one snapshot of a virtual machine reconnect, and exclude each other as
+    /// usual. This requires that the system reseeds its random numbers after the restore, as Linux
+    /// 5.18 or later does if the machine has a VM generation ID.
+    ///
+    /// - **Fork or take the snapshot while no lock is held or awaited.** Otherwise each copy
+    ///   continues as the same owner.
+    /// - All copies hold their locks under one name, because they share the `LockClient`'s setting
+    ///   `instance`. So [the tools for operators](crate::guide::operating) cannot tell them apart,
+    ///   and if one copy is the leader, the others do not report it as such.
     ///
     /// # Errors
     ///

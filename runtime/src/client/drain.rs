@@ -7,8 +7,18 @@ use crate::state::{ClientState, Duties};
 impl LockClient {
     /// Stops this client's [jobs](Self::job) and [leaders](Self::leader) from starting new work, so
     /// that other instances take over. Call it as soon as the process is told to stop. It cannot be
-    /// undone. [Work that has begun goes on](crate::guide::shutdown#what-drain-does), and all other
-    /// calls get their locks as before. [`serve`](Self::serve) calls it for you.
+    /// undone. Work that has begun goes on, and all other calls get their locks as before.
+    /// [`serve`](Self::serve) calls it for you.
+    ///
+    /// A *tick* is one scheduled run of a job, which an instance *claims* in the store before
+    /// running it.
+    ///
+    /// | | after `drain` |
+    /// |---|---|
+    /// | a job | claims no further tick, so another instance runs the next one. The job's `run` returns `Ok` |
+    /// | a tick that is claimed, or whose claim is in flight | runs on this instance, and `drained()` waits for it. A claim is never given back, so no tick runs twice |
+    /// | an instance that waits to become leader | leaves the election. Its `run` returns `Ok` |
+    /// | the leader | stays leader until `shutdown`, but does not stand for election again |
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {

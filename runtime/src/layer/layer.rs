@@ -63,6 +63,17 @@ impl LockLayer {
     /// **If the handler reads a request body, add [`buffered`](Self::buffered).** Without it, an
     /// HTTP client that stops sending its body holds the lock for as long as it stays connected.
     ///
+    /// # Path parameters that the key cannot see
+    ///
+    /// - A layer around `nest_service` sees only the parameters in the prefix, not those of that
+    ///   service's own routes.
+    /// - `<path>` and `<method>` always mean the request's path and method, even on a route with a
+    ///   parameter of that name, such as `{*path}`.
+    /// - If two parameters have the same name, as in `/carts/{id}/items/{id}`, then `<id>` is the
+    ///   last one.
+    ///
+    /// The last two cases log one warning. Rename the parameter to resolve them.
+    ///
     /// # Panics
     ///
     /// Panics if the template is invalid, with a message that suggests a fix.

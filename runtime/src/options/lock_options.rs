@@ -82,6 +82,23 @@ impl LockOptions {
     /// timeouts.
     ///
     /// Defaults to 3 seconds.
+    ///
+    /// # Waiters that are skipped
+    ///
+    /// A caller may have more to do after it gets the lock: fetch a fencing token or further keys,
+    /// or finish before a request's deadline. If it got the lock at the last moment, it would fail
+    /// anyway. So an overloaded key goes to the first waiter that still has enough time. This
+    /// applies from the moment that the first waiter times out until the queue is empty, and never
+    /// to read locks.
+    ///
+    /// A skipped waiter gets a `Timeout` when its `wait` expires, and
+    /// [`is_busy()`](crate::guide::error_kinds#busy-or-not) is true for that error. Skipping has
+    /// two drawbacks:
+    ///
+    /// - If callers with and without `fencing` share a key, those with `fencing` need more time, so
+    ///   they get fewer turns.
+    /// - No waiter is skipped in the first half of its `wait`. So a locked function that needs more
+    ///   than half of a request's time can still miss the request's deadline.
     pub const fn wait(mut self, wait: Duration) -> Self {
         self.wait = Some(wait);
         self
@@ -91,6 +108,16 @@ impl LockOptions {
     /// third of the lease. At least 100 milliseconds.
     ///
     /// Defaults to 10 seconds.
+    ///
+    /// A dead holder's lock can stay for longer than its `lease`, in four cases:
+    ///
+    /// - The lock has a `min_hold` that has not passed yet.
+    /// - The holder had shortened its lease with `extend`. A renewal never brings the expiry
+    ///   forward, so the earlier, longer lease still runs to its end.
+    /// - The server's clock was set back.
+    /// - The store had just passed the lock to a waiter whose `lease` is very short. The store
+    ///   gives every waiter at least `claim_lease`, 500 ms by default, to confirm that it has the
+    ///   lock.
     #[doc(alias("watchdog", "ttl"))]
     pub const fn lease(mut self, lease: Duration) -> Self {
         self.lease = Some(lease);

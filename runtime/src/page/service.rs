@@ -53,6 +53,11 @@ impl LocksPage {
     /// Lets anyone who reaches this page force-unlock locks. The former holder's work may then
     /// overlap with the next holder's: see [`LockClient::force_unlock`].
     ///
+    /// The page rejects cross-site requests (CSRF), so another site cannot make an operator's
+    /// browser free a lock. If a proxy rewrites the `Host` header, this check relies on
+    /// `Sec-Fetch-Site`. Browsers send that header only over HTTPS and to localhost, so use HTTPS
+    /// behind such a proxy.
+    ///
     /// ```
     /// # #[cfg(feature = "axum")] {
     /// use axum::Router;

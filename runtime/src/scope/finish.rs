@@ -30,6 +30,17 @@ use crate::util::task;
 /// locked function, whose locks then last until it ends. If that function is a nested call, its
 /// siblings wait too. A lost lock, `max_hold` and `shutdown` still cancel a locked function.
 ///
+/// # Inside a locked function
+///
+/// `future` is inside the lock of the function that awaits it. If that function drops it, for
+/// example at a timeout, the future continues concurrently in a task, and the lock lasts until it
+/// ends.
+///
+/// Such a future can delay later nested calls, because nested calls run one at a time. Suppose that
+/// `checkout` calls `charge` and then `ship`, and all three lock the same key. `charge` times out
+/// on a future under `finish`, and returns. That future still counts as part of `charge`, so `ship`
+/// waits until the future ends.
+///
 /// # Cancel safety
 ///
 /// Dropping the result before `future` has got a lock cancels it. Afterwards the drop moves it to a

@@ -24,15 +24,33 @@ mod case;
 /// `check` fails by a panic, as of `assert!`. Each call gets a client that needs no server, which
 /// is also its default client.
 ///
+/// # How the calls are interleaved
+///
+/// A *step* is the code between two `.await`s that have to wait. Within a round, each case pauses
+/// the first call after another of its steps.
+///
+/// - In `LossUnnoticed`, the second call is also paused after each of its own steps, while the
+///   first call continues. The second call gets higher [fencing tokens](crate::guide::fencing) than
+///   the first.
+/// - In `BodyStopped`, the first call learns of the loss immediately, or at any later step. Its
+///   `on_lost` then applies.
+/// - If the running call is blocked, for example by a row lock of the paused call, the pause ends
+///   and both calls run.
+///
 /// # Cancel safety
 ///
 /// Dropping the future drops both calls where they are.
 ///
 /// # Errors
 ///
-/// A case panics or takes 30 seconds. Or the cases would prove nothing: `first` does not lock with
-/// its client, or never waits under its lock, or a call has more than 100 steps, or returns `Err`
-/// when it runs first and alone in [`Round::NoFault`].
+/// A case panics. Or a pass would prove nothing, which happens if:
+///
+/// - the first call does not lock with the `LockClient` that it was given, or never waits under its
+///   lock;
+/// - in [`Round::NoFault`], a call returns `Err` even when it runs first and alone. The other call
+///   cannot have caused that error, so the call might fail in every case, and never do the work
+///   that you want to test. An HTTP response is not an `Err`, so check its status yourself;
+/// - a case takes 30 seconds, or a call has more than 100 steps.
 pub async fn race_rounds<A: Debug, B: Debug>(
     rounds: &[Round],
     mut set_up: impl AsyncFnMut(),

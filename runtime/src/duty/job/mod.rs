@@ -111,6 +111,20 @@ impl Job {
     /// let job = locks.job(distlock::LockKey::literal("jobs:nightly"));
     /// let job = job.cron("30 2 * * *", "Europe/Berlin");
     /// ```
+    ///
+    /// # Expressions from other schedulers
+    ///
+    /// If you copy an expression from another scheduler, check it against this table:
+    ///
+    /// | form | example | meaning in distlock | meaning elsewhere |
+    /// |---|---|---|---|
+    /// | a weekday as a number | `0 15 10 ? * 2-6 *` | Tuesday to Saturday, since Sunday is 0 or 7 | Quartz: Monday to Friday |
+    /// | both a day and a weekday | `0 9 1 * MON` | the first of the month, and every Monday. Write `+MON` to require both | Spring, with seconds: only a Monday that is the first |
+    /// | a day with `*/`, and a weekday | `0 9 */1 * MON` | every day, since either field may match | Vixie cron: only Mondays |
+    /// | a step of weekdays | `0 9 * * MON/2` | Monday, Wednesday, Friday and Sunday | Quartz: not Sunday |
+    ///
+    /// If your expression could be meant as in the last column, the job logs one warning that lists
+    /// the next seven days on which it runs.
     #[cfg(feature = "cron")]
     pub fn cron(self, expression: &str, zone: &str) -> Self {
         let cron = cron::Cron::parse(expression, zone);
