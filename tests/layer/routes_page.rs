@@ -1,4 +1,4 @@
-//! The responses of one's own in the manual's page on routes, as printed.
+//! The code of the manual's pages on routes, as printed.
 
 use std::fs;
 use std::time::Duration;
@@ -17,8 +17,29 @@ fn page_shows_the_files_that_run() {
     let read = |page| fs::read_to_string(repository().join("runtime/docs").join(page)).unwrap();
     let (page, in_depth) = (read("routes.md"), read("routes-in-depth.md"));
 
+    assert!(page.contains(include_str!("../recipes/printed/per_user.rs")));
     assert!(page.contains(include_str!("../recipes/printed/own_response.rs")));
     assert!(in_depth.contains(include_str!("../recipes/printed/error_format.rs")));
+}
+
+mod per_user {
+    use axum::Extension;
+
+    use super::{Duration, Router, ask, hold, on_post, post};
+
+    include!("../recipes/printed/per_user.rs");
+
+    #[tokio::test]
+    async fn each_user_has_a_lock_and_a_stranger_is_refused() {
+        let locks = LockClient::builder().url("memory:").wait(Duration::ZERO).build().unwrap();
+        let _held = hold(&locks, "user:lock:7").await;
+        let app = Router::new().route("/", on_post(async || ()).route_layer(per_user(&locks)));
+        let as_user = |id| app.clone().layer(Extension(User { id }));
+
+        assert_eq!(ask(&as_user(7), post("/")).await.status, 423);
+        assert_eq!(ask(&as_user(8), post("/")).await.status, 200);
+        assert_eq!(ask(&app, post("/")).await.status, 401);
+    }
 }
 
 mod own_response {
