@@ -29,6 +29,14 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let exporter = PrometheusBuilder::new()
         .set_buckets_for_metric(Matcher::Prefix("distlock_".to_owned()), &seconds)?
         .install_recorder()?;
+    // Without upkeep, the exporter keeps every sample until the next scrape.
+    let upkeep = exporter.clone();
+    tokio::spawn(async move {
+        loop {
+            upkeep.run_upkeep();
+            sleep(Duration::from_secs(5)).await;
+        }
+    });
     let locks = LockClient::in_memory();
 
     for _ in 0..3 {
