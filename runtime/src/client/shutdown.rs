@@ -12,12 +12,21 @@ use crate::protocol::hold::Loss;
 use crate::state::{ClientState, LockTable};
 
 impl LockClient {
-    /// Shuts the client down gracefully. No more locks are granted, waiters get `ShutDown`, and
-    /// holders have `deadline` to finish, as [`stopping`](crate::HeldLock::stopping) tells them.
-    /// Locked functions that still run then are cancelled. It returns when the store has confirmed
-    /// all releases, or at most one second after the deadline. [The
-    /// manual](crate::guide::shutdown#what-shutdown-does) has the steps, and what becomes of
-    /// guards, leaders and jobs. A service calls [`serve`](Self::serve) instead.
+    /// Shuts the client down gracefully. A service calls [`serve`](Self::serve) instead.
+    ///
+    /// 1. It calls [`drain`](Self::drain). A run of a job that this instance has claimed, but not
+    ///    begun, gets up to half of the deadline to begin.
+    /// 2. The `LockClient` grants no more locks. Waiting callers get a `ShutDown` error.
+    /// 3. Running functions have until the deadline to finish.
+    ///    [`stopping`](crate::HeldLock::stopping) tells them that they should stop.
+    /// 4. Functions that are still running at the deadline are cancelled. Their calls return
+    ///    `ShutDown`, and their locks are released.
+    /// 5. `shutdown` returns when the store has confirmed all releases, or at the latest one second
+    ///    after the deadline. If locks are left, its error names them, and they end when their
+    ///    leases expire.
+    ///
+    /// [The manual](crate::guide::shutdown#what-shutdown-does) says what becomes of guards, and of
+    /// other holders that cannot be cancelled.
     ///
     /// Until the deadline, it also waits for queued log events to reach your subscriber.
     /// Calling it again is harmless. If an abandoned acquire may still reach the store, the client

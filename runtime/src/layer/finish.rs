@@ -28,6 +28,10 @@ use crate::scope::finish::{Finish, finish};
 /// none, is cancelled as usual. A lost lock, `max_hold` and `shutdown` still cancel a locked
 /// function.
 ///
+/// If a dropped handler has started a locked function (even under `run_unlocked`) or has got a
+/// guard, it moves to a new task, with its `tracing` span, and runs to its end. Any other handler
+/// is cancelled, although hyper may not notice a disconnect while the request body is unread.
+///
 /// The attribute's `if_busy` runs without the lock, so a disconnect still cancels work in it, unless
 /// the handler has already got another lock.
 ///

@@ -45,6 +45,9 @@ impl LocksPage {
     /// let app: Router = Router::new().nest_service("/admin/locks", page);
     /// # }
     /// ```
+    ///
+    /// The page scans the store for its locks. The scan covers up to 50 000 locks. The page shows
+    /// up to 500 of them, each with up to 20 holders and 20 waiting processes.
     #[must_use]
     pub fn behind_authorisation(client: &LockClient) -> Self {
         Self { monitor: client.survey("").follow(), allows_unlock: false }

@@ -104,6 +104,9 @@ impl Rejection {
     /// most [`LockError::retry_after`], the rest of the holder's lease. If that is unknown, the
     /// estimate is at most the layer's own `lease`, or 10 seconds for
     /// [locks in files](crate::guide::files).
+    ///
+    /// The default response has it in the header `Retry-After`, rounded up to whole seconds, or in
+    /// gRPC's `RetryInfo`.
     #[must_use]
     pub fn retry_after(&self) -> Option<Duration> {
         if self.is_past_deadline() { None } else { self.error.retry_advice() }
