@@ -183,8 +183,9 @@ async fn settings(server: &Server) -> Vec<Finding> {
             "{table} is unlogged: a crash or a failover empties it. Change that as its owner \
              (psql -U)"
         );
-        // While `ALTER TABLE` waits for a backup, every renewal waits behind it.
-        let statements = format!("SET lock_timeout = 500; ALTER TABLE {table} SET LOGGED");
+        // While `ALTER TABLE` waits for a backup, every renewal waits behind it. Without `LOCAL`,
+        // a pooler would pass the timeout on to the application.
+        let statements = format!("SET LOCAL lock_timeout = 500; ALTER TABLE {table} SET LOGGED");
         findings.push(with_psql(Finding::wrong("durability", text), server, &statements));
     }
     let noted = [

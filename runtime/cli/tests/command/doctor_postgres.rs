@@ -189,6 +189,21 @@ fn printed_commands_reach_the_database_of_the_locks_and_spare_other_users() {
     }
 }
 
+/// A pooler gives the session that ran the command to the application next.
+#[test]
+fn printed_command_leaves_no_timeout_in_a_session_of_a_pooler() {
+    let direct = migrated(&PostgresServer::shared(), "pooled_shop");
+    query(&direct, "ALTER TABLE distlock.locks SET UNLOGGED");
+    let pooled = PostgresServer::pooled_url("pooled_shop");
+    let said =
+        text(&output(Place::shared().distlock("doctor").env("DISTLOCK_URL", &pooled)).stdout);
+
+    assert_eq!(run_printed_commands(&said), 1, "{said}");
+
+    assert_eq!(query(&pooled, "SHOW lock_timeout")[0].get(0), Some("0"));
+    assert!(!examine(&direct).contains("is unlogged"));
+}
+
 #[test]
 fn roles_of_the_hosts_of_postgres_are_reported() {
     let primary = PostgresServer::start();
