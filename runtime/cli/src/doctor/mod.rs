@@ -15,7 +15,6 @@ mod locks;
 mod mysql;
 mod permissions;
 mod postgres;
-mod quorum;
 mod redis;
 mod tokens;
 
@@ -32,9 +31,6 @@ pub(crate) async fn examine(
         Some("postgres" | "postgresql") => postgres::check(&url).await,
         _ => redis::check(&url).await,
     };
-    if store::is_quorum(&locks) {
-        findings.extend(quorum::check(&url).await);
-    }
     if let names @ [_, ..] = locks.__ignored_parameters() {
         let text = format!("these parameters are ignored: {}", names.join(", "));
         findings.push(Finding::note("URL", text).remedy("remove them from the URL"));

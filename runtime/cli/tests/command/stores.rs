@@ -94,19 +94,3 @@ fn missing_feature_is_named() {
     let missing = if cfg!(feature = "etcd") { "--features tls" } else { "--features etcd" };
     assert!(said.contains(missing) && output.status.code() == Some(125), "{said}");
 }
-
-#[test]
-fn doctor_notes_nodes_of_a_quorum_that_name_one_server() {
-    let servers = [(); 3].map(|()| testkit::RedisServer::start());
-    let [first, second, third] = servers.each_ref().map(testkit::RedisServer::port);
-    let about_nodes = |hosts: String| {
-        let found = crate::kit::findings(&format!("redlock://{hosts}"));
-        found.into_iter().map(|it| it.0).filter(|it| it.contains(" quorum: ")).collect::<Vec<_>>()
-    };
-
-    let shared = about_nodes(format!("localhost:{first},localhost:{second},LOCALHOST:{first}"));
-    let apart = about_nodes(format!("localhost:{first},localhost:{second},localhost:{third}"));
-
-    assert!(matches!(&shared[..], [note] if note.starts_with("note quorum: nodes 1 and 3")));
-    assert_eq!(apart, [""; 0]);
-}
