@@ -302,9 +302,8 @@ impl HoldEnd {
         };
         let mut error = LockError::new(kind, message).with_key(lease.key());
         if completed {
-            error = error.continued(
-                "; the locked function completed, but another holder may have run concurrently",
-            );
+            error = error
+                .continued("; the work completed, but another holder may have run concurrently");
         }
         match lease.renewal_failure().filter(|_| self == Self::Lost(Loss::Expired)) {
             Some(failure) => error.with_source(failure),

@@ -329,6 +329,18 @@ fn lock_that_is_taken_away_ends_the_command() {
 }
 
 #[test]
+fn lock_that_is_gone_at_the_release_is_reported_without_terms_of_the_library() {
+    let place = Place::shared();
+    let script = format!("redis-cli -p {} DEL $K", place.server.port());
+
+    let output = output(&mut place.run("--lease 1h", &script));
+
+    let said = text(&output.stderr);
+    assert_eq!(output.status.code(), Some(123), "{said}");
+    assert!(said.contains("the work completed") && !said.contains("function"), "{said}");
+}
+
+#[test]
 fn killed_front_leaves_nothing_behind() {
     let place = Place::shared();
     let mut run = Running::start(&mut place.run("--lease 6s", STUBBORN));
