@@ -4,4 +4,5 @@ mod architecture;
 mod hidden_paths;
 mod libraries;
 mod links;
+mod logged_events;
 mod translation;
