@@ -3,7 +3,6 @@
 use std::collections::HashMap;
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
 
 use tokio::task::coop::consume_budget;
 
@@ -51,15 +50,17 @@ impl LockClient {
         let key = self.stored_text(key.into_lock_key())?;
         // The memory store answers at once. A caller that asks in a loop must let the holder's task run.
         consume_budget().await;
-        self.look(&key).await.map_err(|error| refusal::store(error).with_key(&key))
+        let status = self.look(&key).await;
+        let mut status = status.map_err(|error| refusal::store(error).with_key(&key))?;
+        self.add_ages(&mut status.holders);
+        Ok(status)
     }
 
-    /// Like [`inspect`](Self::inspect), for a key that includes the namespace.
+    /// Like [`inspect`](Self::inspect), for a key that includes the namespace, and without ages.
     pub(crate) async fn look(&self, key: &Arc<str>) -> StoreResult<LockStatus> {
         let channel = self.0.state.channel().await?;
-        let ages = self.ages();
         let status = |holders: Vec<Holder>| {
-            let holder = |holder| with_age(key, holder, &ages);
+            let holder = |holder| LockHolder::new(key, holder, None);
             LockStatus::new(Arc::clone(key), holders.into_iter().map(holder).collect())
         };
         let Some(admin) = Arc::clone(&channel).into_admin() else {
@@ -170,10 +171,16 @@ impl LockClient {
         LocalLocks { holders: holders.collect(), waiting: waiting.collect() }
     }
 
-    /// How long each owner of this client has had its lock.
-    fn ages(&self) -> HashMap<Arc<str>, Duration> {
+    /// Sets the age of those `holders` that belong to this client.
+    ///
+    /// This goes through all holds of the client. A survey must not call it for each key or page,
+    /// which would take quadratic time: it reads the ages once, for its overview.
+    fn add_ages(&self, holders: &mut [LockHolder]) {
         let leases = self.0.state.table().watchdog.leases();
-        leases.iter().map(|lease| (Arc::clone(&lease.lock().owner), lease.age())).collect()
+        let by_owner: HashMap<_, _> = leases.iter().map(|it| (&it.lock().owner, it)).collect();
+        for holder in holders {
+            holder.age = by_owner.get(holder.shared_owner()).map(|lease| lease.age());
+        }
     }
 
     /// The channel for listing locks and changing their owners, if the store supports that.
@@ -236,6 +243,13 @@ impl LockPages {
     /// - `Config`: the store cannot list its locks (a quorum, or locks in files).
     /// - `Backend`: the request failed or timed out. The next call fetches the same page.
     pub async fn next(&mut self) -> Result<Option<Vec<LockHolder>>, LockError> {
+        let Some(mut page) = self.next_without_ages().await? else { return Ok(None) };
+        self.client.add_ages(&mut page);
+        Ok(Some(page))
+    }
+
+    /// Like [`next`](Self::next), without going through the holds of the client.
+    pub(crate) async fn next_without_ages(&mut self) -> Result<Option<Vec<LockHolder>>, LockError> {
         consume_budget().await;
         let Some(from) = self.next.clone() else { return Ok(None) };
         let admin = self.client.admin().await?;
@@ -252,19 +266,11 @@ impl LockPages {
             }
             (locks, self.next) = (page.locks, page.next);
         }
-        let ages = self.client.ages();
         let locks = locks.into_iter().flat_map(|(key, holders)| {
-            let holders = holders.into_iter().map(|holder| with_age(&key, holder, &ages));
-            holders.collect::<Vec<_>>()
+            holders.into_iter().map(move |holder| LockHolder::new(&key, holder, None))
         });
         Ok(Some(locks.collect()))
     }
-}
-
-/// `ages` maps this client's owners to the ages of their locks.
-fn with_age(key: &Arc<str>, holder: Holder, ages: &HashMap<Arc<str>, Duration>) -> LockHolder {
-    let age = ages.get(&*holder.owner).copied();
-    LockHolder::new(key, holder, age)
 }
 
 impl fmt::Debug for LockPages {

@@ -26,7 +26,7 @@ pub struct LockHolder {
     key: Arc<str>,
     owner: LockOwner,
     remaining: Duration,
-    age: Option<Duration>,
+    pub(super) age: Option<Duration>,
 }
 
 /// The holders and waiters of a lock, returned by
@@ -34,7 +34,7 @@ pub struct LockHolder {
 #[derive(Clone, Debug)]
 pub struct LockStatus {
     key: Arc<str>,
-    holders: Vec<LockHolder>,
+    pub(super) holders: Vec<LockHolder>,
     waiting: Vec<LockOwner>,
     waiting_total: Option<usize>,
 }

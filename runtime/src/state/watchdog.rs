@@ -213,11 +213,13 @@ impl Watchdog {
     }
 
     pub(crate) fn leases(&self) -> Vec<Arc<Lease>> {
-        self.holds.values().map(|watched| Arc::clone(&watched.lease)).collect()
+        self.tagged_leases().map(|(_, lease)| Arc::clone(lease)).collect()
     }
 
     /// The leases of all holds, each with its tag.
     pub(crate) fn tagged_leases(&self) -> impl Iterator<Item = (HoldTag, &Arc<Lease>)> {
+        #[cfg(test)]
+        LISTED.set(LISTED.get() + self.holds.len());
         self.holds.values().map(|watched| (watched.tag, &watched.lease))
     }
 
@@ -274,4 +276,10 @@ impl Batch {
     pub(crate) fn patience(&self, now: Timestamp) -> Duration {
         self.deadline.since(now) / 3
     }
+}
+
+#[cfg(test)]
+thread_local! {
+    /// How many leases this thread has listed, for tests of what a survey costs.
+    pub(crate) static LISTED: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
 }

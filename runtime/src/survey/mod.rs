@@ -14,6 +14,8 @@ mod once;
 mod overview;
 mod report;
 mod source;
+#[cfg(test)]
+mod tests;
 
 pub use self::begin::Survey;
 pub use self::monitor::Monitor;

@@ -250,7 +250,7 @@ impl Running {
         while let Some(shared) = self.viewed() {
             let (Scope::Under(prefix) | Scope::Only(prefix)) = &shared.source.scope;
             let begin = || shared.source.client.locks_under(prefix).paced_for(Lister::Monitor);
-            let page = pages.get_or_insert_with(begin).next().await;
+            let page = pages.get_or_insert_with(begin).next_without_ages().await;
             {
                 let (mut progress, now) = (shared.progress.lock(), shared.source.now());
                 (progress.search_error, progress.cannot_list) = (None, None);

@@ -58,7 +58,7 @@ async fn search(
         }
         Scope::Under(prefix) => source.client.locks_under(prefix),
     };
-    while let Some(page) = pages.next().await? {
+    while let Some(page) = pages.next_without_ages().await? {
         known.note_page(&page, usize::MAX, source.now());
         on_page.iter_mut().for_each(|on_page| on_page(known.locks.len()));
     }
