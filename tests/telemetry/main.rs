@@ -14,6 +14,7 @@ mod metrics;
 mod nesting;
 mod no_driver;
 mod overload;
+mod schedules;
 mod shutdown;
 mod stalled;
 mod stats;

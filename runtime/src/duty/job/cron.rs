@@ -89,6 +89,17 @@ impl Cron {
         }
     }
 
+    /// The first field with a step that is larger than the field. Such a step matches only its first
+    /// value, so `*/90` in the minutes runs hourly.
+    pub(super) fn field_with_oversized_step(&self) -> Option<&'static str> {
+        let fields: Vec<_> = self.expression.split_whitespace().collect();
+        let sizes = if fields.len() > 5 { &FIELD_SIZES[..] } else { &FIELD_SIZES[1..] };
+        iter::zip(fields, sizes).find_map(|(field, &(name, size))| {
+            let step = |item: &str| item.split_once('/')?.1.parse::<u16>().ok();
+            field.split(',').filter_map(step).any(|step| step > size).then_some(name)
+        })
+    }
+
     /// The first seven days with a match after `time`, for people.
     pub(super) fn days_after(&self, time: Duration) -> String {
         let first_after = |time| {
@@ -114,6 +125,10 @@ impl Cron {
         Some(self.zone.following(next.earlier().ok()?).next()?.timestamp())
     }
 }
+
+/// The fields of an expression with seconds, and how many values each has.
+const FIELD_SIZES: [(&str, u16); 6] =
+    [("second", 60), ("minute", 60), ("hour", 24), ("day", 31), ("month", 12), ("weekday", 7)];
 
 #[cfg(test)]
 mod tests {

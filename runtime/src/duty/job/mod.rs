@@ -32,6 +32,8 @@ mod timer;
 /// every instance. At each scheduled time, called a *tick*, at most one instance runs the work. See
 /// [the manual](crate::guide::jobs).
 ///
+/// A job has one schedule: each of `every`, `cron` and `at` replaces the earlier one.
+///
 /// ```no_run
 /// # async fn delete_expired_sessions() {}
 /// # async fn demo(locks: distlock::LockClient) -> Result<(), distlock::LockError> {
@@ -54,6 +56,9 @@ pub struct Job {
     request: LockRequest,
     /// The schedule, or why it is missing or invalid.
     schedule: Result<Schedule, String>,
+    /// Whether `at` was called, and whether `every` or `cron` was.
+    was_given_at: bool,
+    was_given_repetition: bool,
     max_lateness: Option<Duration>,
     has_own_max_hold: bool,
     /// Kept here because each call of `run_once` has a new [`Runner`].
@@ -87,6 +92,8 @@ impl LockClient {
             request: exclusive(self.lock(&key)),
             key,
             schedule: Err("the job has no schedule: call every(..), cron(..) or at(..)".to_owned()),
+            was_given_at: false,
+            was_given_repetition: false,
             max_lateness: None,
             has_own_max_hold: false,
             longest_run: Arc::default(),
@@ -98,13 +105,20 @@ impl LockClient {
 impl Job {
     /// Schedules a tick at each multiple of `period` since the Unix epoch, so that all instances
     /// agree on the ticks. `period` must be whole milliseconds, from 100 ms to 365 days.
+    ///
+    /// This replaces any earlier schedule of the job.
     pub fn every(self, period: Duration) -> Self {
-        Self { schedule: Schedule::every(period), ..self }
+        Self { schedule: Schedule::every(period), was_given_repetition: true, ..self }
     }
 
     /// Schedules a tick at each time that matches a cron `expression` in a time `zone`, such as
     /// `Europe/Berlin` or `UTC`. The expression has five fields, or six with seconds first. See
     /// [the dialect](crate::guide::jobs#cron-expressions).
+    ///
+    /// This replaces any earlier schedule of the job.
+    ///
+    /// A step counts only within its field, so `*/90 * * * *` runs hourly, and distlock logs a
+    /// warning. For a period of 90 minutes, use [`every`](Self::every).
     ///
     /// ```
     /// # let locks = distlock::LockClient::in_memory();
@@ -128,14 +142,18 @@ impl Job {
     #[cfg(feature = "cron")]
     pub fn cron(self, expression: &str, zone: &str) -> Self {
         let cron = cron::Cron::parse(expression, zone);
-        Self { schedule: cron.map(|cron| Schedule::Cron(Box::new(cron))), ..self }
+        let schedule = cron.map(|cron| Schedule::Cron(Box::new(cron)));
+        Self { schedule, was_given_repetition: true, ..self }
     }
 
     /// Schedules a single tick at `instant`, rounded down to a millisecond. All instances must pass
     /// the same instant. If its `max_lateness` has passed, [`run`](Self::run) logs that and returns
     /// `Ok`.
+    ///
+    /// This replaces any earlier schedule of the job. So **`.every(day).at(time)` runs only once**,
+    /// and distlock logs a warning. For a time of day, use `cron`.
     pub fn at(self, instant: SystemTime) -> Self {
-        Self { schedule: Schedule::at(instant), ..self }
+        Self { schedule: Schedule::at(instant), was_given_at: true, ..self }
     }
 
     /// Returns the ticks after `instant`, in order. Use it to test a schedule.
@@ -333,12 +351,18 @@ impl Job {
         {
             telemetry::job_has_clients_max_hold(&self.key, &self.name, max_hold);
         }
+        if self.was_given_at && self.was_given_repetition {
+            telemetry::at_with_another_schedule(&self.key, &self.name);
+        }
         #[cfg(feature = "cron")]
-        if let Schedule::Cron(cron) = &runner.timetable.schedule
-            && let Some(doubt) = cron.doubt()
-        {
-            let days = || cron.days_after(runner.now());
-            telemetry::cron_in_doubt(&self.key, &cron.expression, doubt, days);
+        if let Schedule::Cron(cron) = &runner.timetable.schedule {
+            if let Some(doubt) = cron.doubt() {
+                let days = || cron.days_after(runner.now());
+                telemetry::cron_in_doubt(&self.key, &cron.expression, doubt, days);
+            }
+            if let Some(field) = cron.field_with_oversized_step() {
+                telemetry::cron_step_oversized(&self.key, &cron.expression, field);
+            }
         }
         Ok(runner)
     }

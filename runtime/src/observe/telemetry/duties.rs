@@ -192,6 +192,34 @@ pub(crate) fn cron_in_doubt(
     }
 }
 
+/// A step in a `field` of this `expression` is larger than the field.
+#[cfg(feature = "cron")]
+pub(crate) fn cron_step_oversized(key: &LockKey, expression: &str, field: &str) {
+    if is_first(format!("step {expression}")) {
+        event!(
+            WARN,
+            "a step in a job's cron expression is larger than its field, so the job runs more often \
+             than the step says (every 90 minutes becomes hourly, and every 48 hours daily): use \
+             every(..) for such a period",
+            "distlock.key" = key,
+            "distlock.expression" = expression.escape_debug(),
+            "distlock.field" = field
+        );
+    }
+}
+
+/// A job was given both a single tick and a repeating schedule.
+pub(crate) fn at_with_another_schedule(key: &LockKey, name: &Name) {
+    if is_first(format!("at {name}")) {
+        event!(
+            WARN,
+            "a job combines at(..) with another schedule, but only the last schedule applies, so \
+             every(..).at(..) runs only once: for a time of day, use cron(..) alone",
+            "distlock.key" = key
+        );
+    }
+}
+
 /// Whether this process has not warned of `subject` yet. `run_once` meets it at each call.
 pub(super) fn is_first(subject: String) -> bool {
     static TOLD: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
