@@ -11,6 +11,7 @@ mod fallbacks;
 mod gauges;
 mod log;
 mod metrics;
+mod nested_options;
 mod nesting;
 mod no_driver;
 mod overload;

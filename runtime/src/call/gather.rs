@@ -108,6 +108,12 @@ impl Gathering {
             next += if rounds > 0 { self.try_together(&mut keys[next..]).await } else { 1 };
             rounds = rounds.saturating_sub(1);
         }
+        // The options of a call that also takes a new key are meant for that key.
+        if keys.iter().all(|key| key.around.is_some()) {
+            for Wanted { around, name, .. } in &keys {
+                around.iter().for_each(|it| it.report_lacking(name, self.settings.needs()));
+            }
+        }
         let entries = Entries::all(keys.into_iter().map(|key| self.enter(key)), &self.settings);
         // `min_hold` counts from here, not from each grant: the call may have held its first key for
         // longer than that while it waited for the others.

@@ -162,6 +162,7 @@ fn reenter(
             return Begun::Decided(Err(FailedCall { error, attempt }));
         }
     };
+    around.report_lacking(&key.name, settings.needs());
     let entries = Entries::one(entered, settings);
     entries.keep_for(settings.min_hold());
     Begun::Decided(Ok(entries))

@@ -335,6 +335,11 @@ impl LockRequest {
         Self { settings: self.settings.without_max_hold(), ..self }
     }
 
+    /// See [`Settings::fixed`].
+    pub(crate) fn fixed(self) -> Self {
+        Self { settings: self.settings.fixed(), ..self }
+    }
+
     /// Tells statistics and views that the wait is a standby's, and the hold a leader's term.
     pub(crate) fn for_election(mut self) -> Self {
         self.settings.is_election = true;

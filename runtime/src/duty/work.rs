@@ -75,6 +75,7 @@ pub(super) fn exclusive(request: LockRequest) -> LockRequest {
         .min_hold(Duration::ZERO)
         .retry_errors(Duration::ZERO)
         .max_waiters(usize::MAX)
+        .fixed()
 }
 
 /// Runs `work` under the lock of `guard`.

@@ -2,7 +2,7 @@
 
 pub use self::kind::LockKind;
 pub use self::lock_options::{LockOptions, OnLost, Release};
-pub(crate) use self::settings::{Capacity, Settings};
+pub(crate) use self::settings::{Capacity, OutermostOptions, Settings};
 
 mod kind;
 mod lock_options;

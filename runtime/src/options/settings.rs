@@ -15,7 +15,7 @@ impl LockOptions {
         let mut settings = Settings::DEFAULT;
         settings.set(self);
         settings.check()?;
-        Ok(Settings { sets_wait: false, pairs: Pairs::NONE, is_checked: true, ..settings })
+        Ok(Settings { marks: 0, pairs: Pairs::NONE, is_checked: true, ..settings })
     }
 
     /// The settings of a call that has only these options, on a client with the defaults.
@@ -88,6 +88,14 @@ impl Capacity {
     }
 }
 
+/// The options that only the outermost call on a key can honour, since it alone queues for the key and
+/// releases it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct OutermostOptions {
+    pub(crate) try_lock: bool,
+    pub(crate) strict: bool,
+}
+
 /// Options with all defaults filled in.
 ///
 /// Every call stores a copy, also while it waits, so the type is kept small. Durations are `u64`
@@ -114,8 +122,9 @@ pub(crate) struct Settings {
     /// Whether `min_hold` is that of one key, and another key of the call declares a different one.
     pub(crate) ignores_a_min_hold: bool,
     pairs: Pairs,
-    /// Whether `wait` was set for this lock, rather than as a client default.
-    sets_wait: bool,
+    /// Who has set some of the options: the bits from [`SETS_WAIT`] on. They share a byte to keep the
+    /// type small.
+    marks: u8,
     /// Whether nothing was set since the last [`check`](Self::check): most calls use their client's
     /// defaults.
     is_checked: bool,
@@ -140,7 +149,7 @@ impl Settings {
         is_tentative: false,
         ignores_a_min_hold: false,
         pairs: Pairs::NONE,
-        sets_wait: false,
+        marks: 0,
         is_checked: true,
     };
 
@@ -181,7 +190,29 @@ impl Settings {
 
     /// Whether `retry_errors` is overridden by a `wait` that nobody has chosen for this lock.
     pub(crate) fn ignores_retry_errors(&self) -> bool {
-        self.retry_errors > 0 && self.wait > 0 && !self.sets_wait
+        self.retry_errors > 0 && self.wait > 0 && !self.has(SETS_WAIT)
+    }
+
+    /// What this call, if it is nested, needs of the outermost call. Inherited options do not count:
+    /// they are set for many calls.
+    pub(crate) fn needs(&self) -> OutermostOptions {
+        OutermostOptions {
+            try_lock: self.has(CALL_SETS_WAIT) && self.wait == 0,
+            strict: self.has(CALL_SETS_STRICT) && self.strict,
+        }
+    }
+
+    /// What this call lacks as an outermost call, and the user could add.
+    pub(crate) fn lacks(&self) -> OutermostOptions {
+        OutermostOptions {
+            try_lock: !self.has(IS_FIXED) && self.wait > 0 && self.max_waiters > 0,
+            strict: !self.has(IS_FIXED) && !self.strict,
+        }
+    }
+
+    /// For a job, a leader or `attach`, on which the user can set neither `wait` nor `strict`.
+    pub(crate) fn fixed(self) -> Self {
+        Self { marks: self.marks | IS_FIXED, ..self }
     }
 
     /// The lease with which the lock is taken.
@@ -231,7 +262,7 @@ impl Settings {
         self.capacity.set(options);
         self.is_checked = false;
         self.pairs.set(options);
-        self.sets_wait |= options.wait.is_some();
+        self.marks |= options.wait.map_or(0, |_| SETS_WAIT);
         self.on_lost = options.on_lost.unwrap_or(self.on_lost);
         self.release = options.release.unwrap_or(self.release);
         self.reentrant = options.reentrant.unwrap_or(self.reentrant);
@@ -247,16 +278,19 @@ impl Settings {
         self.pairs.end_place();
     }
 
-    /// Like [`set`](Self::set), and returns the name that is set in `options`.
+    /// Applies the `options` of the call itself, and returns the name that is set in them.
     pub(crate) fn take(&mut self, options: LockOptions) -> Option<Cow<'static, str>> {
         self.set(&options);
+        let min_hold = options.min_hold.filter(|min_hold| !min_hold.is_zero());
+        self.marks |= options.wait.or(min_hold).map_or(0, |_| CALL_SETS_WAIT)
+            | options.strict.map_or(0, |_| CALL_SETS_STRICT);
         options.name
     }
 
     /// Finalises and validates the settings of one call, for a key declared with `capacity`.
     pub(crate) fn resolve(&mut self, capacity: Capacity) -> Result<(), LockError> {
         self.capacity = self.capacity.or(capacity);
-        if self.min_hold > 0 && !self.sets_wait {
+        if self.min_hold > 0 && !self.has(SETS_WAIT) {
             // A caller that waited out `min_hold` would run the job again.
             self.wait = 0;
         }
@@ -277,6 +311,10 @@ impl Settings {
         self.capacity = capacity;
         // Locks with several holders have no fencing tokens, even if another place asks for them.
         self.fencing &= capacity.limit().is_none();
+    }
+
+    fn has(&self, mark: u8) -> bool {
+        self.marks & mark != 0
     }
 
     /// Rejects invalid values and combinations.
@@ -339,6 +377,14 @@ impl Settings {
         Ok(())
     }
 }
+
+/// `wait` was set for this lock, rather than as a client default.
+const SETS_WAIT: u8 = 1;
+/// The call itself sets `wait`, or `min_hold`, which implies a `wait` of zero.
+const CALL_SETS_WAIT: u8 = 2;
+const CALL_SETS_STRICT: u8 = 4;
+/// See [`Settings::fixed`].
+const IS_FIXED: u8 = 8;
 
 const SECOND: u64 = 1_000_000_000;
 const NO_CAP: u64 = u64::MAX;

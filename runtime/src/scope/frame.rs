@@ -14,7 +14,7 @@ use crate::error::LockError;
 use crate::hold::Hold;
 use crate::lease::{HoldEnd, Lease};
 use crate::observe::telemetry;
-use crate::options::{LockKind, OnLost, Settings};
+use crate::options::{LockKind, OnLost, OutermostOptions, Settings};
 use crate::protocol::hold::Loss;
 use crate::state::ClientState;
 use crate::state::watchdog::HoldId;
@@ -33,6 +33,8 @@ pub(crate) struct Frame {
     permits: Semaphore,
     on_lost: OnLost,
     is_term: bool,
+    /// What the call that began the hold lacks.
+    lacks: OutermostOptions,
     /// Whether dropping this frame's locked function is not reported: its work goes on in a task, or a
     /// nested call has reported the drop already.
     ///
@@ -92,6 +94,7 @@ impl Frame {
             permits: Semaphore::new(permits(kind)),
             on_lost: settings.on_lost,
             is_term: settings.is_election,
+            lacks: settings.lacks(),
             is_drop_excused: AtomicBool::new(false),
         }
     }
@@ -106,6 +109,7 @@ impl Frame {
             permits: Semaphore::new(permits(around.kind())),
             on_lost: settings.on_lost,
             is_term: around.is_term,
+            lacks: around.lacks,
             is_drop_excused: AtomicBool::new(false),
         }
     }
@@ -184,6 +188,18 @@ impl Frame {
         if let Some(name) = name {
             telemetry::signal_overruled(&name, outer.key());
         }
+    }
+
+    /// Logs, once for each `name`, that a nested call `needs` an option that the outermost call lacks.
+    pub(crate) fn report_lacking(&self, name: &str, needs: OutermostOptions) {
+        let missing =
+            match (needs.strict && self.lacks.strict, needs.try_lock && self.lacks.try_lock) {
+                (false, false) => return,
+                (false, true) => "a wait of zero",
+                (true, false) => "strict",
+                (true, true) => "strict and a wait of zero",
+            };
+        telemetry::outermost_call_lacks(name, self.key(), missing);
     }
 
     /// Logs, once for each name, that a `strict` call cannot await the release of this lock.

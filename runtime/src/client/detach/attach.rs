@@ -80,7 +80,7 @@ impl LockClient {
             let (client, abandoned) = (&handle.state, &handle.abandoned);
             accepted::note(client);
             client.may_write().map_err(LockError::config)?;
-            let mut settings = handle.defaults;
+            let mut settings = handle.defaults.fixed();
             settings.resolve(Capacity::ONE)?;
             // Several holders have no fencing tokens.
             settings.fencing &= detached.kind.is_exclusive();
