@@ -119,6 +119,9 @@ impl BlockingRequest {
 
     /// Tries to acquire the lock without waiting. Returns `None` if another owner holds it.
     ///
+    /// It does not wait even if you have set `wait`. To wait for a while, call
+    /// [`acquire`](Self::acquire) and check the error's [`is_busy`](LockError::is_busy).
+    ///
     /// The next try succeeds as soon as that owner is done, so this alone does not ensure that a
     /// job runs only once. See [the manual](crate::guide::jobs).
     ///

@@ -249,6 +249,9 @@ impl LockRequest {
 
     /// Tries to acquire the lock without waiting. Returns `None` if another owner holds it.
     ///
+    /// It does not wait even if you have set `wait`. To wait for a while, call
+    /// [`acquire`](Self::acquire) and check the error's [`is_busy`](LockError::is_busy).
+    ///
     /// The next try succeeds as soon as the holder is done, so this alone does not make a job run
     /// only once. See [the manual](crate::guide::jobs).
     ///
