@@ -14,6 +14,7 @@
 //! | `jobs`, `repeat_submit` | locks whose keys stay |
 //! | `max_hold` | a limit that is shorter than the inherited lease |
 //! | `conflicts` | settings of different places that do not fit together |
+//! | `without_effect` | places where an option does nothing, or less than its name suggests |
 //! | `race`, `race_rounds` | the module `testing`, on the attribute and every other entrance |
 //! | `async_trait`, `axum` | under `#[async_trait]`, on handlers |
 //! | `async_block` | on a function that returns `impl Future` |
@@ -45,6 +46,7 @@ mod size;
 mod stacking;
 mod sync;
 mod syntax;
+mod without_effect;
 
 use distlock::{LockClient, LockKey};
 

@@ -13,6 +13,7 @@ mod behind_nginx;
 mod checked_against_the_store;
 mod client_leaves;
 mod common_stacks;
+mod duplicates;
 mod events;
 mod fits_into_services;
 mod grpc;

@@ -72,6 +72,21 @@ fn url_comes_from_a_file() {
 }
 
 #[test]
+fn url_file_option_wins_over_the_url_variable_which_wins_over_the_file_variable() {
+    let place = Place::shared();
+    fs::write(place.folder.path().join("right"), place.server.url()).unwrap();
+    fs::write(place.folder.path().join("wrong"), "unknown://").unwrap();
+    for (script, expected) in [
+        ("DISTLOCK_URL=unknown:// distlock run --url-file right $K -- true", 0),
+        ("distlock run --url-file wrong $K -- true", 125),
+        ("DISTLOCK_URL_FILE=wrong distlock run $K -- true", 0),
+        ("DISTLOCK_URL=unknown:// DISTLOCK_URL_FILE=right distlock run $K -- true", 125),
+    ] {
+        assert_eq!(code(&mut place.shell(script)), expected, "{script}");
+    }
+}
+
+#[test]
 fn busy_lock_is_waited_for_as_long_as_is_said() {
     let place = Place::shared();
     let mut holder =
@@ -185,6 +200,38 @@ fn nested_run_joins() {
     let script = "owner=$DISTLOCK_OWNER$DISTLOCK_TOKEN distlock run other:$K -- distlock run $K -- \
                   sh -c 'test $owner = $DISTLOCK_OWNER$DISTLOCK_TOKEN'";
     assert_eq!(code(&mut place.run("", script)), 0);
+}
+
+#[test]
+fn nested_runs_exclude_each_other_only_on_another_key() {
+    let place = Place::shared();
+    for (key, runs_beside) in [("$K", true), ("step:$K", false)] {
+        // The first step lasts from the write to `begun` until the write to `tried`.
+        let script = format!(
+            "rm -f begun tried; mkfifo begun tried
+             distlock run {key} -- sh -c 'echo > begun; read line < tried' &
+             read line < begun
+             distlock run -n {key} -- echo beside
+             echo > tried; wait $!"
+        );
+
+        let output = output(&mut place.run("", &script));
+
+        assert!(output.status.success(), "{output:?}");
+        assert_eq!(text(&output.stdout) == "beside\n", runs_beside, "{output:?}");
+    }
+}
+
+#[test]
+fn lease_and_min_hold_of_a_nested_run_have_no_effect() {
+    let place = Place::shared();
+    let script = "distlock run --lease 1h --min-hold 1h $K -- distlock inspect --json $K";
+
+    let output = output(&mut place.run("--lease 1m", script));
+
+    let status: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert!(status["holders"][0]["remaining_ms"].as_u64().unwrap() <= 60_000, "{status}");
+    assert!(place.is_free());
 }
 
 #[test]

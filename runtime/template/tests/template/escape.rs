@@ -33,6 +33,13 @@ fn letters_digits_and_three_marks_stay() {
 }
 
 #[test]
+fn letter_of_a_recent_unicode_stays_only_if_the_compiler_knows_it() {
+    let expected = if char::UNICODE_VERSION >= (17, 0, 0) { "\u{323B0}" } else { "%F0%B2%8E%B0" };
+
+    assert_eq!(escaped("\u{323B0}"), expected);
+}
+
+#[test]
 fn all_else_is_percent_encoded_byte_by_byte() {
     assert_eq!(escaped("a/b:c"), "a%2Fb%3Ac");
     assert_eq!(escaped("100%"), "100%25");
