@@ -88,17 +88,34 @@ impl Servers {
         limit: Duration,
         attempt: impl Fn(Server) -> F,
     ) -> StoreResult<T> {
-        let (attempt, count) = (&attempt, self.hosts.len());
-        let try_host = |at: usize| async move {
-            let host = &self.hosts[(first % count + at) % count];
-            let addresses = lookup(&host.name, host.port, limit).await;
-            let addresses = addresses.map_err(|error| unreachable(self.store, host, &error))?;
-            let servers =
-                addresses.into_iter().map(|address| Server { host: host.clone(), address });
-            first_address(servers.map(attempt).collect(), limit).await
-        };
-        let first = race((0..count).map(try_host).collect(), limit, |error| error.is_about_login);
+        self.first_host(first, limit, |host| self.first_address_of(host, limit, &attempt)).await
+    }
+
+    /// Makes an `attempt` at each host, beginning with the one at `first`, and returns the first
+    /// success.
+    pub(crate) async fn first_host<'a, T, F: Future<Output = StoreResult<T>>>(
+        &'a self,
+        first: usize,
+        limit: Duration,
+        attempt: impl Fn(&'a Host) -> F,
+    ) -> StoreResult<T> {
+        let (earlier, rest) = self.hosts.split_at(first % self.hosts.len());
+        let attempts = rest.iter().chain(earlier).map(attempt).collect();
+        let first = race(attempts, limit, |error| error.is_about_login);
         first.await.map_err(|all| StoreError::of_all(&all))
+    }
+
+    /// Looks up `host`, makes an `attempt` at each of its addresses, and returns the first success.
+    pub(crate) async fn first_address_of<T, F: Future<Output = StoreResult<T>>>(
+        &self,
+        host: &Host,
+        limit: Duration,
+        attempt: impl Fn(Server) -> F,
+    ) -> StoreResult<T> {
+        let addresses = lookup(&host.name, host.port, limit).await;
+        let addresses = addresses.map_err(|error| unreachable(self.store, host, &error))?;
+        let servers = addresses.into_iter().map(|address| Server { host: host.clone(), address });
+        first_address(servers.map(attempt).collect(), limit).await
     }
 
     pub(crate) async fn connect(&self, server: &Server) -> StoreResult<Stream> {

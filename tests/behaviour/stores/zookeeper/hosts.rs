@@ -9,7 +9,7 @@ use super::SOON;
 use crate::common::{LockText, literal};
 
 /// Two ways to the shared server, and the start of a URL with both.
-fn two_hosts() -> ([Proxy; 2], String) {
+pub(super) fn two_hosts() -> ([Proxy; 2], String) {
     let server = ZookeeperServer::shared().address().parse().unwrap();
     let hosts = [(); 2].map(|()| Proxy::blind(server));
     let url = format!("zookeeper://{},{}/hosts", hosts[0].address(), hosts[1].address());

@@ -11,6 +11,7 @@ use testkit::{Orders, Process, ZookeeperServer, eventually, server_folder};
 use self::cable::Cable;
 
 mod cable;
+mod election;
 mod hosts;
 mod limits;
 mod roles;
