@@ -6,7 +6,8 @@ use tokio_rustls::rustls::crypto::CryptoProvider;
 
 use super::url::TlsRequest;
 use crate::backend::toolkit::tls::{
-    AskClientCert, ClientPem, Pem, Tls, ask_client, provider, without_byte_order_marks,
+    AskClientCert, ClientPem, Pem, Tls, ask_client, certificates, private_key, provider,
+    without_byte_order_marks,
 };
 use crate::backend::{StoreError, StoreResult};
 
@@ -48,12 +49,26 @@ impl Encryption {
         let mut settings = self.settings.clone();
         if let Some(ask) = &self.ask_client {
             let client = ask_client(ask).await.map_err(StoreError::transient)?;
+            // Transient, since the closure may have read a file that was being replaced.
+            check(&client).map_err(|error| StoreError::transient(error.message))?;
             settings = settings.with_client_identity(Some(identity(&client)));
         }
         // Authentication by PAM, LDAP or a cloud's token sends the password as it is, so only inside TLS.
         let server = OptsBuilder::from_opts(server.clone()).enable_cleartext_plugin(true);
         Ok(server.ssl_opts(settings).into())
     }
+}
+
+/// Parses the PEM before the driver does, whose error would quote the key. The driver takes whatever
+/// is not UTF-8 for DER, and does not quote that.
+fn check(ClientPem { chain, key }: &ClientPem) -> StoreResult<()> {
+    if str::from_utf8(chain).is_ok() {
+        certificates(chain, "tls_client_cert")?;
+    }
+    if str::from_utf8(key).is_ok() {
+        private_key(key)?;
+    }
+    Ok(())
 }
 
 fn identity(client: &ClientPem) -> ClientIdentity {

@@ -3,6 +3,9 @@
 //!
 //! The settings are made once for a client, so that the machine's certificates are read once, and a
 //! connection that is opened again can resume its session.
+//!
+//! No message repeats an error of the PEM parser. Such an error quotes the line that it could not read,
+//! and a key that has lost its line breaks is one line. A file of certificates may hold a key too.
 
 use std::error::Error;
 use std::fmt;
@@ -178,10 +181,12 @@ fn config(
         .with_root_certificates(Arc::clone(roots));
     let Some(ClientPem { chain, key }) = client else { return Ok(config.with_no_client_auth()) };
     let chain = certificates(chain, "tls_client_cert")?;
-    let key = PrivateKeyDer::from_pem_slice(&without_byte_order_marks(key))
-        .map_err(|error| unusable("tls_client_cert has no PEM-encoded private key", &error))?;
-    let key = provider.key_provider.load_private_key(key);
-    let key = key.map_err(|error| unusable("the key in tls_client_cert cannot be used", &error))?;
+    let key = provider.key_provider.load_private_key(private_key(key)?).map_err(|_| {
+        StoreError::permanent(
+            "the key in tls_client_cert cannot be used: it must be a complete, unencrypted key for \
+             ECDSA, Ed25519, or RSA with at least 2048 bits",
+        )
+    })?;
     // rustls would parse the certificate to compare the keys, and cannot parse X.509 version 1. The
     // manuals of databases make such certificates, and their servers accept them.
     let is_in_certificate = |key: &[u8]| chain[0].windows(key.len()).any(|part| part == key);
@@ -210,7 +215,13 @@ fn machine_roots() -> StoreResult<RootCertStore> {
     // Skip unparsable certificates instead of failing.
     roots.add_parsable_certificates(found.certs);
     if roots.is_empty() {
-        let reasons: Vec<_> = found.errors.iter().map(ToString::to_string).collect();
+        let reason = |error: &rustls_native_certs::Error| match error.kind {
+            rustls_native_certs::ErrorKind::Pem(_) => {
+                format!("a file, such as that in SSL_CERT_FILE, is not valid PEM: {LINE_BREAKS}")
+            }
+            _ => error.to_string(),
+        };
+        let reasons: Vec<_> = found.errors.iter().map(reason).collect();
         let reasons = reasons.join(", ");
         let text = format!(
             "this machine has no certificates to verify a server with ({reasons}): install them (a \
@@ -222,11 +233,20 @@ fn machine_roots() -> StoreResult<RootCertStore> {
     Ok(roots)
 }
 
-fn certificates(pem: &[u8], setting: &str) -> StoreResult<Vec<CertificateDer<'static>>> {
+pub(crate) fn private_key(pem: &[u8]) -> StoreResult<PrivateKeyDer<'static>> {
+    PrivateKeyDer::from_pem_slice(&without_byte_order_marks(pem)).map_err(|_| {
+        StoreError::permanent(format!(
+            "tls_client_cert has no PEM-encoded private key: the key must be unencrypted, and \
+             {LINE_BREAKS}"
+        ))
+    })
+}
+
+pub(crate) fn certificates(pem: &[u8], setting: &str) -> StoreResult<Vec<CertificateDer<'static>>> {
     let pem = without_byte_order_marks(pem);
     let parsed: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem).collect();
-    let parsed =
-        parsed.map_err(|error| unusable(&format!("{setting} is not valid PEM"), &error))?;
+    let parsed = parsed
+        .map_err(|_| StoreError::permanent(format!("{setting} is not valid PEM: {LINE_BREAKS}")))?;
     if parsed.is_empty() {
         let text = format!("{setting} has no certificate: -----BEGIN CERTIFICATE----- is expected");
         return Err(StoreError::permanent(text));
@@ -315,3 +335,6 @@ pub(crate) fn explain(error: &io::Error, server: &str) -> Option<StoreError> {
     };
     Some(StoreError::permanent(text))
 }
+
+const LINE_BREAKS: &str =
+    "PEM needs its line breaks, which an environment variable may have turned into \\n or spaces";
