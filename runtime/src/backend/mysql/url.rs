@@ -162,7 +162,7 @@ fn refuse_unknown(url: &StoreUrl) -> Result<(), String> {
     Err(format!(
         "the parameter {} is not supported (those for TLS are ssl-mode, ssl-ca, ssl-cert and \
          ssl-key)",
-        name.as_deref().unwrap_or("after the password")
+        name.as_deref().unwrap_or("that may hold a password")
     ))
 }
 
@@ -252,7 +252,7 @@ mod tests {
             ("mysql://app:secret@host/shop?database=other", "parameter database is"),
             ("mysql://app:secret@host/shop?sslidentity=a.p12", "parameter sslidentity is"),
             ("mysql://app:secret@host/shop?tls-version=TLSv1", "parameter tls-version is"),
-            ("mysql://host/shop?password=a&secretssl", "parameter after the password"),
+            ("mysql://host/shop?password=a&secretssl", "parameter that may hold a password"),
             ("mysql://app:secret@host/shop?ssl-mode=secret", "sslmode must be"),
             ("mysql://app:secret@host/shop?ssl-key=/k", "only one of"),
             ("mysql://app:secret@host/shop?ssl=false&ssl-ca=/ca", "switches TLS off"),

@@ -67,11 +67,12 @@ impl PostgresConfig {
 
 /// The hosts, each with its `hostaddr`. A parameter overrides what stands before the path.
 fn hosts(url: &mut StoreUrl) -> Result<Vec<(Host, Option<IpAddr>)>, String> {
-    let written = if url.encoded_hosts().is_empty() { Vec::new() } else { decoded_hosts(url)? };
+    let has_hosts = !url.encoded_hosts().is_empty();
+    let written_ports = if has_hosts { url.ports(PORT)? } else { Vec::new() };
     let addresses: Vec<IpAddr> = list(url, "hostaddr")?;
     let mut names: Vec<String> = list(url, "host")?;
-    if names.is_empty() {
-        names = written.iter().map(|host| host.name.clone()).collect();
+    if names.is_empty() && has_hosts {
+        names = decoded_names(url)?;
     }
     if names.iter().all(String::is_empty) {
         names = addresses.iter().map(ToString::to_string).collect();
@@ -81,7 +82,7 @@ fn hosts(url: &mut StoreUrl) -> Result<Vec<(Host, Option<IpAddr>)>, String> {
     }
     let mut ports: Vec<u16> = list(url, "port")?;
     if ports.is_empty() {
-        ports = written.iter().map(|host| host.port).collect();
+        ports = written_ports;
     }
     if ports.len() <= 1 {
         ports = vec![ports.first().copied().unwrap_or(PORT); names.len()];
@@ -117,11 +118,8 @@ fn direct(url: &mut StoreUrl) -> Result<Vec<Host>, String> {
 }
 
 /// The hosts before the path. The folder of a socket is percent-encoded there.
-fn decoded_hosts(url: &StoreUrl) -> Result<Vec<Host>, String> {
-    let decode = |host: Host| {
-        let name = percent_decode_str(&host.name).decode_utf8_lossy().into_owned();
-        Host { name, port: host.port }
-    };
+fn decoded_names(url: &StoreUrl) -> Result<Vec<String>, String> {
+    let decode = |host: Host| percent_decode_str(&host.name).decode_utf8_lossy().into_owned();
     Ok(url.hosts_or_ports(PORT)?.into_iter().map(decode).collect())
 }
 

@@ -64,7 +64,11 @@ impl RedisConfig {
 
     /// Names the server in messages, until its address is known.
     pub(crate) fn name(&self) -> String {
-        if self.is_doubtful { DOUBTFUL.to_owned() } else { self.endpoint.name() }
+        match self.endpoint.info().addr() {
+            _ if !self.is_doubtful => self.endpoint.name(),
+            ConnectionAddr::Unix(_) => DOUBTFUL_SOCKET.to_owned(),
+            _ => DOUBTFUL.to_owned(),
+        }
     }
 
     pub(crate) fn at(endpoint: Endpoint, settings: &ConnectionSettings) -> Self {
@@ -182,6 +186,9 @@ pub(crate) fn config_from_url(url: &str) -> StoreResult<RedisConfig> {
         url.and_then(|mut url| RedisConfig::read(&mut url, &ConnectionSettings::default()));
     config.map_err(StoreError::permanent)
 }
+
+const DOUBTFUL_SOCKET: &str =
+    "*** (the path of the socket seems to include a password: write unix:///path?pass=..)";
 
 const FORM: &str = "redis://[user:password@]host[:port][/database] or \
                     unix:///path[?db=..&user=..&pass=..]";

@@ -7,6 +7,7 @@
 #![allow(dead_code, reason = "each store needs other parts, and all stores are optional")]
 
 use std::fmt;
+use std::net::Ipv6Addr;
 
 use percent_encoding::percent_decode_str;
 
@@ -28,6 +29,8 @@ pub(crate) struct StoreUrl {
     fragment: Option<String>,
     /// Whether a password may have ended up outside of the login.
     is_doubtful: bool,
+    /// Whether a login seems to have run into a host, as in `app:secret%40db:5432`.
+    lacks_at: bool,
 }
 
 #[derive(Clone)]
@@ -77,8 +80,14 @@ impl StoreUrl {
         let (hosts, path) = address.split_at(address.find('/').unwrap_or(address.len()));
         // Some clients put settings after a comma: `host,password=secret`.
         let has_settings = hosts.contains('=') || login.is_some_and(|it| it.contains(",password="));
-        let is_doubtful = !hosts.is_empty()
-            && (after_login.contains('@') || has_settings || !rest.starts_with("//"));
+        let is_doubtful = if hosts.is_empty() {
+            has_login_for_path(&scheme, after_login)
+        } else {
+            after_login.contains('@') || has_settings || !rest.starts_with("//")
+        };
+        let lacks_at = !after_login.contains('@')
+            && !hosts.contains(",password=")
+            && hosts.split(',').any(may_hold_login);
         let mut url = Self {
             rest: rest.to_owned(),
             login: login.map(str::to_owned),
@@ -87,6 +96,7 @@ impl StoreUrl {
             parameters: parameters(query),
             fragment: fragment.map(str::to_owned),
             is_doubtful,
+            lacks_at,
             scheme,
         };
         url.is_doubtful |= url.has_stray_secret();
@@ -145,10 +155,26 @@ impl StoreUrl {
 
     /// Like [`hosts`](Self::hosts), but a name may be empty, as in `:5432`.
     pub(crate) fn hosts_or_ports(&self, default_port: u16) -> Result<Vec<Host>, String> {
+        let hosts = self.split_hosts(default_port)?;
+        if self.hosts.split(',').any(may_hold_login) {
+            return Err("a host name contains : or @".to_owned());
+        }
+        Ok(hosts)
+    }
+
+    /// The port of each host, for a URL in which a parameter replaces the names.
+    pub(crate) fn ports(&self, default_port: u16) -> Result<Vec<u16>, String> {
+        Ok(self.split_hosts(default_port)?.iter().map(|host| host.port).collect())
+    }
+
+    fn split_hosts(&self, default_port: u16) -> Result<Vec<Host>, String> {
         if !self.has_slashes() {
             return Err(format!("there is no // after \"{}:\"", self.scheme));
         }
-        self.hosts.split(',').map(|host| Host::parse(host.trim(), default_port)).collect()
+        let hosts = self.hosts.split(',').map(|host| Host::parse(host.trim(), default_port));
+        // In `user:password` without an `@`, the password stands where a port should.
+        let or = if self.rest.contains('@') { "" } else { ", or the @ before the host is missing" };
+        hosts.collect::<Result<_, _>>().map_err(|reason| reason + or)
     }
 
     pub(crate) fn encoded_hosts(&self) -> &str {
@@ -203,7 +229,13 @@ impl StoreUrl {
     }
 
     fn name_of<'a>(&self, parameter: &'a Parameter) -> &'a str {
-        if self.is_doubtful || parameter.follows_secret { HIDDEN } else { &parameter.name }
+        if self.is_doubtful || parameter.follows_secret {
+            HIDDEN
+        } else if parameter.is_well_formed() {
+            &parameter.name
+        } else {
+            "*** (not name=value)"
+        }
     }
 
     /// Whether the hosts, the path or the parameters may be pieces of a password.
@@ -223,11 +255,20 @@ impl StoreUrl {
 
     /// A host or a path of this URL in quotes, unless it may be a piece of a password.
     pub(crate) fn quote(&self, part: &str) -> String {
-        if self.is_doubtful { HIDDEN.to_owned() } else { format!("{part:?}") }
+        if self.is_doubtful || self.lacks_at { HIDDEN.to_owned() } else { format!("{part:?}") }
     }
 
     /// The message for a URL that cannot be used. `form` shows one that can.
     pub(crate) fn unusable(&self, reason: &str, form: &str) -> String {
+        // Other reasons are only symptoms of this one, and the advice to write %40 may have caused it.
+        if self.lacks_at {
+            return format!(
+                "the {}: URL cannot be used: a host name contains : or @, as it does if the @ before \
+                 the host is missing or encoded: write {form}, with a plain @ before the host, an \
+                 IPv6 address in brackets, and in a shell single quotes around the URL",
+                self.scheme
+            );
+        }
         format!(
             "the {}: URL cannot be used: {reason}: write {form}, with special characters in user \
              and password percent-encoded (@ is %40, / is %2F, ? is %3F, # is %23)",
@@ -240,9 +281,8 @@ impl StoreUrl {
 impl fmt::Display for StoreUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { scheme, hosts, path, .. } = self;
-        // In `user:password` without `@host`, the password stands where a port should.
-        let has_bad_host = hosts.split(',').any(|host| Host::parse(host.trim(), 1).is_err());
-        if self.is_doubtful || path.contains('=') || has_bad_host && !hosts.is_empty() {
+        let has_bad_host = !hosts.is_empty() && self.hosts_or_ports(1).is_err();
+        if self.is_doubtful || path.contains('=') || has_bad_host {
             return write!(f, "{scheme}://{HIDDEN}");
         }
         write!(f, "{scheme}:{}{hosts}{path}", if self.has_slashes() { "//" } else { "" })
@@ -255,14 +295,22 @@ impl fmt::Debug for StoreUrl {
     }
 }
 
+impl Parameter {
+    /// Whether the name is only a name. If the `=` is lost, it includes the value, as in
+    /// `password:secret`. An `=` may still follow, as part of a password.
+    fn is_well_formed(&self) -> bool {
+        let name = self.name.to_ascii_lowercase();
+        let is_word = name.chars().all(|sign| sign.is_ascii_alphanumeric() || "_-.".contains(sign));
+        let after_pass = name.split_once("pass").or_else(|| name.split_once("pwd"));
+        is_word
+            && after_pass.is_none_or(|(_, rest)| matches!(rest, "" | "wd" | "word"))
+            && !self.value.trim_matches('=').is_empty()
+    }
+}
+
 impl Host {
     pub(crate) fn parse(text: &str, default_port: u16) -> Result<Self, String> {
-        let (name, port) = match text.rsplit_once(':') {
-            // The colons in brackets are those of an IPv6 address.
-            Some((name, port)) if !port.ends_with(']') => (name, port),
-            _ => (text, ""),
-        };
-        let name = name.strip_prefix('[').and_then(|it| it.strip_suffix(']')).unwrap_or(name);
+        let (name, port) = name_and_port(text);
         if name.contains(|sign: char| sign.is_whitespace() || matches!(sign, '=' | '@')) {
             return Err("a host name contains a space, = or @".to_owned());
         }
@@ -286,6 +334,42 @@ impl fmt::Debug for Login {
     }
 }
 
+fn name_and_port(host: &str) -> (&str, &str) {
+    let (name, port) = match host.rsplit_once(':') {
+        // The colons in brackets are those of an IPv6 address.
+        Some((name, port)) if !port.ends_with(']') => (name, port),
+        _ => (host, ""),
+    };
+    (name.strip_prefix('[').and_then(|it| it.strip_suffix(']')).unwrap_or(name), port)
+}
+
+/// Whether `host` has a `:` or an `@` that no host has. It does if the `@` after the login was encoded,
+/// or if a shell swallowed it as part of `$@`.
+fn may_hold_login(host: &str) -> bool {
+    let (name, port) = name_and_port(host.trim());
+    let decoded = percent_decode_str(name).decode_utf8_lossy();
+    // The zone in `fe80::1%12` is no escape. Only PostgreSQL's URLs may have the address encoded.
+    let is_ipv6 =
+        |name: &str| name.split('%').next().is_some_and(|it| it.parse::<Ipv6Addr>().is_ok());
+    let is_folder = decoded.starts_with('/');
+    decoded.contains([':', '@']) && !is_folder && !is_ipv6(name) && !is_ipv6(&decoded)
+        || port.contains("%40")
+}
+
+/// Whether what follows the empty hosts of a URL begins with a login, as in `redis:///app:secret@db`.
+fn has_login_for_path(scheme: &str, text: &str) -> bool {
+    // An `@` alone is usual in the name of a file, such as `redis@main.sock`.
+    let names_file = scheme == "file" || scheme.ends_with("unix");
+    text.match_indices('@').map(|(at, _)| text.split_at(at)).any(|(before, after)| {
+        !ends_in_query(before) && (!names_file || before.contains(':') || after.starts_with("@/"))
+    })
+}
+
+/// Whether what follows `text` seems to be in the value of a parameter.
+fn ends_in_query(text: &str) -> bool {
+    text.contains('?') && text.contains('=')
+}
+
 fn is_scheme(text: &str) -> bool {
     text.starts_with(|sign: char| sign.is_ascii_alphabetic())
         && text.chars().all(|sign| sign.is_ascii_alphanumeric() || matches!(sign, '+' | '-' | '.'))
@@ -295,7 +379,7 @@ fn is_scheme(text: &str) -> bool {
 /// `#`, but some stores have always allowed some of these in a password.
 fn end_of_login(scheme: &str, rest: &str) -> Option<usize> {
     let last_before = |ends: &[char]| rest.split(ends).next()?.rfind('@');
-    let is_in_query = |at: &usize| rest[..*at].contains('?') && rest[..*at].contains('=');
+    let is_in_query = |at: &usize| ends_in_query(&rest[..*at]);
     match scheme {
         "etcd" | "etcds" => last_before(&['?', '#']),
         "zookeeper" | "zookeepers" => last_before(&['/', '?']),
@@ -359,7 +443,7 @@ mod tests {
 
     #[test]
     fn a_url_is_split_into_decoded_parts() {
-        let mut url = url(" ETCD://app:p%40ss@h1,h2:22,[::1],[::2]:7/a%20b?x=1%262&y\r\n");
+        let mut url = url(" ETCD://app:p%40ss@h1,h2:22,[::1],[::2]:7/a%20b?x=1%262&y=3\r\n");
         let hosts: Vec<_> = url.hosts(9).unwrap().iter().map(Host::to_string).collect();
 
         assert_eq!(url.scheme(), "etcd");
@@ -395,6 +479,10 @@ mod tests {
             ("redis://app:secret", "redis://***"),
             ("redis://app:1/secret@h", "redis://***"),
             ("redis:app:secret@h", "redis://***"),
+            ("redis:/app:secret@h", "redis://***"),
+            ("redis:///secret@h", "redis://***"),
+            ("unix:///:secret@/run/redis.sock", "unix://***"),
+            ("postgres://app:secret%40h:5432/shop", "postgres://***"),
         ] {
             assert_eq!(url(text).to_string(), address);
         }
