@@ -10,6 +10,7 @@ use super::abandoned::Abandoned;
 use super::tls::Encryption;
 use super::url::{Address, Place};
 use crate::backend::toolkit::authentication::Authenticator;
+use crate::backend::toolkit::echo::DoubtfulUser;
 use crate::backend::toolkit::settings::ConnectionSettings;
 use crate::backend::toolkit::tls_parameters::TLS_FEATURES;
 use crate::backend::toolkit::url::StoreUrl;
@@ -20,6 +21,7 @@ pub(crate) struct MysqlConfig {
     #[cfg(feature = "rustls")]
     pub(super) encryption: Option<Encryption>,
     pub(super) authenticator: Authenticator,
+    pub(super) user: DoubtfulUser,
     pub(super) database: String,
     /// For messages: the server and the database, without user and password.
     pub(super) name: String,
@@ -40,6 +42,8 @@ impl MysqlConfig {
         if tls.is_some() && !cfg!(feature = "rustls") {
             return Err(format!("TLS in a mysql: URL needs {TLS_FEATURES}"));
         }
+        let password = login.password.as_deref().map(str::as_bytes);
+        let user = DoubtfulUser::of(Some(&login.user), password, settings.credentials.is_some());
         // The last three save the driver from asking the server for values that do not matter here.
         let server = OptsBuilder::default()
             .user(Some(login.user))
@@ -59,6 +63,7 @@ impl MysqlConfig {
             #[cfg(feature = "rustls")]
             encryption: Encryption::new(tls, &settings.pem)?,
             authenticator: Authenticator::new(settings.credentials.clone()),
+            user,
             database,
             name,
             settings: settings.clone(),

@@ -53,7 +53,7 @@ pub(super) fn explain(error: &Error, config: &MysqlConfig) -> StoreError {
 }
 
 fn explain_reply(error: &ServerError, config: &MysqlConfig) -> StoreError {
-    let (ServerError { code, message, .. }, name) = (error, &config.name);
+    let (code, message, name) = (&error.code, &config.user.hidden_in(&error.message), &config.name);
     match code {
         // No such table, or no such column in it.
         1146 | 1054 => StoreError::permanent(format!(

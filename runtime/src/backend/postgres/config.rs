@@ -8,6 +8,7 @@ use tokio_postgres::Config;
 use super::encryption::Encryption;
 use crate::backend::toolkit::authentication::Authenticator;
 use crate::backend::toolkit::credentials::Credentials;
+use crate::backend::toolkit::echo::DoubtfulUser;
 use crate::backend::toolkit::settings::ConnectionSettings;
 #[cfg(feature = "rustls")]
 use crate::backend::toolkit::tls::Tls;
@@ -37,6 +38,7 @@ pub(crate) struct PostgresConfig {
 pub(super) struct Server {
     /// Host and database, without user and password.
     pub(super) name: String,
+    pub(super) user: DoubtfulUser,
     /// Has one host and one port.
     pub(super) config: Config,
     /// Where the host is. If there are none, its name is looked up for each connection.

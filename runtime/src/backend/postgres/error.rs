@@ -4,9 +4,10 @@ use tokio_postgres::Error;
 use tokio_postgres::error::{DbError, SqlState};
 
 use crate::backend::error::{MIGRATE, StoreError};
+use crate::backend::toolkit::echo::DoubtfulUser;
 
 /// Converts an error of authenticating to the database `name`, and adds a remedy if one is known.
-pub(super) fn explain_authentication(error: &Error, name: &str) -> StoreError {
+pub(super) fn explain_authentication(error: &Error, name: &str, user: &DoubtfulUser) -> StoreError {
     #[cfg(feature = "rustls")]
     if let Some(explained) = super::tls::explain(error, name) {
         return explained;
@@ -41,9 +42,10 @@ pub(super) fn explain_authentication(error: &Error, name: &str) -> StoreError {
     {
         "refuses this client"
     } else {
-        return explain(error, name);
+        return explain_for(user, error, name);
     };
-    let refusal = StoreError::permanent(format!("postgres at {name} {text} ({message})"));
+    let shown = user.hidden_in(&message);
+    let refusal = StoreError::permanent(format!("postgres at {name} {text} ({shown})"));
     let is_about_login = error.code() == Some(&SqlState::INVALID_PASSWORD)
         || says(&["authentication failed", "no such user", "user not found"]);
     if is_about_login { refusal.about_login() } else { refusal }
@@ -51,6 +53,11 @@ pub(super) fn explain_authentication(error: &Error, name: &str) -> StoreError {
 
 /// Converts an error of a call to the database `name`, and adds a remedy if one is known.
 pub(super) fn explain(error: &Error, name: &str) -> StoreError {
+    explain_for(&DoubtfulUser::default(), error, name)
+}
+
+/// Like [`explain`], while the server has not yet shown that it knows `user`.
+pub(super) fn explain_for(user: &DoubtfulUser, error: &Error, name: &str) -> StoreError {
     #[cfg(feature = "rustls")]
     if let Some(explained) = super::tls::explain(error, name) {
         return explained;
@@ -59,7 +66,7 @@ pub(super) fn explain(error: &Error, name: &str) -> StoreError {
         let text = format!("no connection to postgres at {name}: {}", root_of(error));
         return StoreError::unavailable(text);
     };
-    let (code, message) = (db_error.code(), db_error.message());
+    let (code, message) = (db_error.code(), user.hidden_in(db_error.message()));
     if [SqlState::INVALID_SCHEMA_NAME, SqlState::UNDEFINED_FUNCTION, SqlState::UNDEFINED_TABLE]
         .contains(code)
     {
@@ -74,7 +81,7 @@ pub(super) fn explain(error: &Error, name: &str) -> StoreError {
              ({message})"
         ));
     }
-    if *code == SqlState::PROGRAM_LIMIT_EXCEEDED && message.contains("index") {
+    if *code == SqlState::PROGRAM_LIMIT_EXCEEDED && db_error.message().contains("index") {
         return StoreError::permanent(format!(
             "the key is too long for postgres at {name}: use 2500 bytes at most ({message})"
         ));
@@ -152,7 +159,7 @@ pub(super) fn may_be_refused_option(error: &Error) -> bool {
         [SqlState::PROTOCOL_VIOLATION, SqlState::FEATURE_NOT_SUPPORTED, SqlState::INTERNAL_ERROR];
     // PgBouncer has the same code for a wrong password, which must not be sent twice.
     error.code().is_some_and(|code| codes.contains(code))
-        && !explain_authentication(error, "").is_about_login
+        && !explain_authentication(error, "", &DoubtfulUser::default()).is_about_login
 }
 
 /// Whether the TLS handshake failed. The driver tells the kinds of its errors only in words.

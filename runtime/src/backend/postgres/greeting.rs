@@ -12,7 +12,7 @@ use tokio_postgres::{Client, Error, SimpleQueryRow, Socket};
 
 use super::call::{MARK, last_rows, number, prepare, text};
 use super::config::{PostgresConfig, Server};
-use super::error::{explain, explain_authentication, is_handshake, may_be_refused_option};
+use super::error::{explain_authentication, explain_for, is_handshake, may_be_refused_option};
 use super::settings::{self, FORGET_SESSIONS_READ_ONLY, ReadOnlyDefault, timeout_millis};
 #[cfg(feature = "rustls")]
 use super::tls::{Connector, Encrypted};
@@ -77,8 +77,9 @@ pub(super) async fn greet(
         opened = authenticate(config, server, address, name, None).await;
     }
     let (client, mut reader) =
-        opened.map_err(|error| explain_authentication(&error, &server.name))?;
-    let explained = |error| explain(&error, &server.name);
+        opened.map_err(|error| explain_authentication(&error, &server.name, &server.user))?;
+    // A pooler may present the user to the server only with the first query.
+    let explained = |error| explain_for(&server.user, &error, &server.name);
     // Not sooner: the first poll may be on the thread of a blocking caller.
     mute_if_queries_are_logged();
 

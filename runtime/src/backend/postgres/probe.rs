@@ -70,8 +70,9 @@ impl PostgresProbe {
         let address = self.server.addresses.first().copied();
         let opened =
             authenticate(&self.config, &self.server, address, "distlock doctor", None).await;
-        let (client, reader) =
-            opened.map_err(|error| explain_authentication(&error, self.name()).to_string())?;
+        let (client, reader) = opened.map_err(|error| {
+            explain_authentication(&error, self.name(), &self.server.user).to_string()
+        })?;
         tokio::spawn(reader);
         self.session = Some(client);
         Ok(())

@@ -9,6 +9,7 @@ use tokio_postgres::Config;
 use super::config::{PostgresConfig, Server};
 use super::encryption::Encryption;
 use crate::backend::toolkit::authentication::Authenticator;
+use crate::backend::toolkit::echo::DoubtfulUser;
 use crate::backend::toolkit::settings::ConnectionSettings;
 use crate::backend::toolkit::tls_parameters::is_about_tls;
 use crate::backend::toolkit::url::{Host, StoreUrl};
@@ -37,14 +38,17 @@ impl PostgresConfig {
         let demands_writable = demands_writable(url)?;
         refuse_unsupported(url)?;
 
+        let has_closure = settings.credentials.is_some();
+        let user = DoubtfulUser::of(session.get_user(), session.get_password(), has_closure);
         let server = |(host, address): (Host, Option<IpAddr>)| {
             let mut config = session.clone();
             config.host(&host.name).port(host.port);
             // No TLS on a Unix socket: the traffic is local, and there is no host name to verify.
             let is_socket = host.name.starts_with('/');
             if is_socket { &Encryption::NONE } else { &encryption }.apply(&mut config);
-            let name = if url.is_doubtful() { "***".to_owned() } else { name_of(&host, &config) };
-            Server { name, config, addresses: address.into_iter().collect() }
+            let name =
+                if url.is_doubtful() { "***".to_owned() } else { name_of(&host, &config, &user) };
+            Server { name, user: user.clone(), config, addresses: address.into_iter().collect() }
         };
         let servers: Vec<_> = hosts.into_iter().map(server).collect();
         let direct = direct.into_iter().map(|host| server((host, None))).collect();
@@ -189,9 +193,11 @@ fn refuse_unsupported(url: &StoreUrl) -> Result<(), String> {
     Ok(())
 }
 
-fn name_of(host: &Host, config: &Config) -> String {
+fn name_of(host: &Host, config: &Config, user: &DoubtfulUser) -> String {
     let port = if host.port == PORT { String::new() } else { format!(":{}", host.port) };
-    let database = config.get_dbname().or_else(|| config.get_user()).unwrap_or_default();
+    // The database defaults to the user's name.
+    let default = || user.hidden_in(config.get_user().unwrap_or_default());
+    let database = config.get_dbname().map_or_else(default, str::to_owned);
     format!("{}{port}/{database}", host.name)
 }
 

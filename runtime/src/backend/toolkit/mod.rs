@@ -13,6 +13,8 @@ pub(super) mod batch;
 #[cfg(any(feature = "etcd", feature = "mysql", feature = "postgres"))]
 pub(super) mod bytes;
 pub(crate) mod credentials;
+#[cfg(any(feature = "mysql", feature = "postgres"))]
+pub(super) mod echo;
 #[cfg(any(
     feature = "etcd",
     feature = "mysql",

@@ -23,7 +23,8 @@ fn a_url_names_hosts_and_database() {
     assert_eq!(config.servers[0].config.get_password(), Some(&b"s@c?ret\xff"[..]));
     for (url, expected) in [
         ("postgres://app@one:1,[::1]:2/shop", &["one:1/shop", "::1:2/shop"][..]),
-        ("postgres://app@one", &["one/app"]),
+        ("postgres://app:secret@one", &["one/app"]),
+        ("postgres://secret@one", &["one/***"]),
         ("postgres://%2Frun/shop", &["/run/shop"]),
         ("postgres:///shop?host=/run/postgresql", &["/run/postgresql/shop"]),
         ("postgres://app@:7/shop?host=/run/postgresql", &["/run/postgresql:7/shop"]),
