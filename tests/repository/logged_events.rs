@@ -70,6 +70,7 @@ const LISTED: &[(&str, &str)] = &[
     ("no_tick_left", "no ticks left"),
     ("nodes_on_one_server", "two nodes of a quorum"),
     ("odd_namespace", "invisible characters"),
+    ("odd_path", "invisible characters"),
     ("overloaded", "keeps refusing callers"),
     ("overlong", "far longer than usual"),
     ("release_found_gone", "found the lock gone"),
@@ -103,4 +104,5 @@ const LISTED: &[(&str, &str)] = &[
     ("ticks_missed", "skipped ticks"),
     ("unannounced", "waiters must poll"),
     ("unmatched_request_handled", "matched no route"),
+    ("unreadable_timeout", "URL parameters are ignored"),
 ];

@@ -74,7 +74,7 @@ fn with_client(
 ) -> u8 {
     block_on(async {
         let connected = builder?.connect().await;
-        store::warn_of_ignored(store, connected.as_ref().ok());
+        store::warn_of_mistakes(store, connected.as_ref().ok());
         action(&connected.map_err(|error| error.to_string())?).await
     })
 }

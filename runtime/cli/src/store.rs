@@ -22,11 +22,13 @@ pub(crate) fn is_quorum(locks: &LockClient) -> bool {
     locks.address().starts_with("redlock:")
 }
 
-/// Warns of parameters that have no effect. The library only logs them, and the command has no log.
-pub(crate) fn warn_of_ignored(arguments: &StoreArguments, connected: Option<&LockClient>) {
+/// Warns of mistakes in a URL that is used anyway. The library only logs them, and the command has no log.
+pub(crate) fn warn_of_mistakes(arguments: &StoreArguments, connected: Option<&LockClient>) {
     // They may be why connecting has failed. If building fails too, the caller reports that error.
     let locks = connected.cloned().or_else(|| builder(arguments).ok()?.build().ok());
-    if let Some(names @ [_, ..]) = locks.as_ref().map(LockClient::__ignored_parameters) {
+    let Some(locks) = locks else { return };
+    locks.__url_mistakes().iter().for_each(say);
+    if let names @ [_, ..] = locks.__ignored_parameters() {
         say(format_args!(
             "these parameters of the URL are ignored: {}; remove them",
             names.join(", ")

@@ -3,6 +3,7 @@
 use std::fmt::Write;
 use std::time::Duration;
 
+use distlock::__private::is_invisible;
 use distlock::inspect::{LockKind, LockOwner};
 use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
@@ -16,20 +17,13 @@ pub(crate) fn visible(text: &str) -> String {
             _ if character.is_control() && character.is_ascii() => {
                 let _ = write!(shown, "\\x{:02x}", u32::from(character));
             }
-            _ if character.is_control() || is_hidden(character) => {
+            _ if is_invisible(character) => {
                 shown.extend(character.escape_unicode());
             }
             _ => shown.push(character),
         }
     }
     shown
-}
-
-/// Characters that have no width, or that change the order of those around them.
-fn is_hidden(character: char) -> bool {
-    matches!(u32::from(character),
-        0xad | 0x61c | 0x180e | 0x200b..=0x200f | 0x2028..=0x202e | 0x2060..=0x206f | 0xfeff | 0xfff9..=0xfffb
-        | 0xe0000..=0xe007f)
 }
 
 /// Truncates `text` to a width of `columns`, ending it with `…` if it was cut.

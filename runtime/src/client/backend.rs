@@ -24,10 +24,11 @@ use crate::backend::redis::{
 };
 #[cfg(any(feature = "etcd", feature = "zookeeper"))]
 use crate::backend::toolkit::servers::Servers;
-use crate::backend::toolkit::url::StoreUrl;
+use crate::backend::toolkit::url::{CONNECT_TIMEOUT, StoreUrl};
 #[cfg(feature = "zookeeper")]
 use crate::backend::zookeeper::{ZookeeperBackend, ZookeeperConfig};
 use crate::error::LockError;
+use crate::util::shown::is_invisible;
 
 impl StoreSettings {
     /// The backend for `store`, with these settings. It connects when it is first used. Adds the
@@ -48,7 +49,7 @@ impl StoreSettings {
             }
             Store::Url(url) => {
                 // The text is not shown: it may be a password, or a connection string with one.
-                let mut url = StoreUrl::parse(url).ok_or_else(not_a_url)?;
+                let mut url = StoreUrl::parse(url).ok_or_else(|| not_a_url(url))?;
                 let backend = self.for_url(&mut url)?.at_url(&mut url, ignored)?;
                 ignored.extend(url.ignored());
                 Ok(backend)
@@ -64,10 +65,10 @@ impl StoreSettings {
             settings.format = LockFormat::Redisson;
         }
         // A value that is no duration stays untaken, for the store to refuse or the client to warn of.
-        let timeout = url.untaken().filter(|(name, _)| *name == "connect_timeout").last();
+        let timeout = url.untaken().filter(|(name, _)| *name == CONNECT_TIMEOUT).last();
         if let Some(timeout) = timeout.and_then(|(_, text)| timeout_of(text)) {
             settings.connection.connect_timeout = timeout.min(LONGEST_TIMEOUT);
-            url.take_encoded("connect_timeout");
+            url.take_encoded(CONNECT_TIMEOUT);
         }
         settings.connection =
             settings.connection.with_certificates_of(url).map_err(LockError::config)?;
@@ -117,7 +118,7 @@ impl StoreSettings {
             _ if url.has_slashes() => {
                 Err(LockError::config(format!("{scheme:?} is not a known store: {SCHEMES}")))
             }
-            _ => Err(not_a_url()),
+            _ => Err(not_a_url(scheme)),
         }
     }
 
@@ -318,8 +319,18 @@ fn needs_feature(scheme: &str, feature: &str) -> LockError {
     LockError::config(format!("{scheme}: URLs need the feature {feature:?} of distlock"))
 }
 
-fn not_a_url() -> LockError {
-    LockError::config(format!("url, the address of the store, is not a URL: {SCHEMES}"))
+fn not_a_url(text: &str) -> LockError {
+    let advice = match text.trim_start().chars().next() {
+        Some('"' | '\'' | '`' | '“' | '„' | '‘') => {
+            "it begins with a quote: remove the quotes, which some readers of environment files keep"
+        }
+        Some(sign) if is_invisible(sign) => {
+            "it begins with a byte order mark or another invisible character: remove that, or save \
+             its file as UTF-8 without the mark"
+        }
+        _ => SCHEMES,
+    };
+    LockError::config(format!("url, the address of the store, is not a URL: {advice}"))
 }
 
 /// Wraps `backend` so that its locks stay free for `moment` after each release.

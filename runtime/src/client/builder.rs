@@ -17,6 +17,7 @@ use crate::backend::toolkit::credentials::Credentials;
 use crate::backend::toolkit::settings::ConnectionSettings;
 #[cfg(feature = "rustls")]
 use crate::backend::toolkit::tls::ClientPem;
+use crate::backend::toolkit::url::CONNECT_TIMEOUT;
 use crate::driver;
 use crate::error::LockError;
 #[cfg(feature = "metrics")]
@@ -117,6 +118,7 @@ impl LockClient {
             max_key_bytes: defaults.max_key_bytes,
             address: "memory:".to_owned(),
             ignored: Vec::new(),
+            url_mistakes: Vec::new(),
         }))
     }
 }
@@ -527,6 +529,15 @@ impl LockClientBuilder {
         ignored.sort();
         ignored.dedup();
         let address = store.address();
+        let mut url_mistakes = Vec::new();
+        if let Some(at) = ignored.iter().position(|name| name == CONNECT_TIMEOUT) {
+            ignored.remove(at);
+            url_mistakes.push(telemetry::unreadable_timeout(&address));
+        }
+        // Neither cleaned nor refused, for the same reason as the namespace below.
+        if store.has_odd_path() {
+            url_mistakes.push(telemetry::odd_path(&address));
+        }
         if !ignored.is_empty() {
             telemetry::ignored_parameters(&address, &ignored.join(", "));
         }
@@ -557,6 +568,7 @@ impl LockClientBuilder {
             max_key_bytes: self.max_key_bytes,
             address,
             ignored,
+            url_mistakes,
         })))
     }
 

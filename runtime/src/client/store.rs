@@ -7,6 +7,7 @@ use crate::backend::memory::MemoryStore;
 use crate::backend::redis::LockFormat;
 use crate::backend::toolkit::settings::ConnectionSettings;
 use crate::backend::toolkit::url::StoreUrl;
+use crate::util::shown::is_invisible;
 
 pub(super) enum Store {
     Memory(MemoryStore),
@@ -52,6 +53,18 @@ impl Store {
                 let name = name.to_ascii_lowercase().replace('-', "_");
                 name.contains("search_path") || ["schema", "currentschema"].contains(&&*name)
             })
+    }
+
+    /// Whether the path of its URL says where the locks are, and has characters that a reader would not
+    /// count as part of it. Somebody who has encoded such a character means it.
+    pub(super) fn has_odd_path(&self) -> bool {
+        let Self::Url(url) = self else { return false };
+        let Some(url) = StoreUrl::parse(url) else { return false };
+        let path = url.encoded_path().trim_end_matches('/');
+        // Each piece but the last is followed by what looks like a comment.
+        let has_space = path.split('#').any(|piece| piece.ends_with(char::is_whitespace));
+        matches!(url.scheme(), "etcd" | "etcds" | "file" | "zookeeper" | "zookeepers")
+            && (has_space || path.contains(is_invisible))
     }
 
     /// The scheme of its URL, in lower case. Empty if it has none.

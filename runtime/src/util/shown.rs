@@ -9,9 +9,12 @@ pub(crate) struct OneLine<T>(pub(crate) T);
 pub(crate) struct Quoted<'a>(pub(crate) &'a str);
 
 /// Whether a character moves the cursor, reorders the text around it, or cannot be seen.
-pub(crate) fn is_invisible(sign: char) -> bool {
+#[must_use]
+pub fn is_invisible(sign: char) -> bool {
     sign.is_control()
-        || matches!(sign, '\u{200b}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{feff}')
+        || matches!(u32::from(sign),
+            0xad | 0x61c | 0x180e | 0x200b..=0x200f | 0x2028..=0x202e | 0x2060..=0x206f | 0xfeff
+            | 0xfff9..=0xfffb | 0xe0000..=0xe007f)
 }
 
 impl<T: Display> Display for OneLine<T> {

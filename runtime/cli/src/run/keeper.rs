@@ -123,7 +123,7 @@ impl Keeper<'_> {
             biased;
             signal = ending(&mut self.signals, self.front) => Err(Outcome::Interrupted(signal)),
             connected = connecting => {
-                store::warn_of_ignored(store, connected.as_ref().ok());
+                store::warn_of_mistakes(store, connected.as_ref().ok());
                 connected.map_err(|error| {
                     say(error);
                     Outcome::Failed

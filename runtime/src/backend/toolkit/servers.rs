@@ -14,7 +14,7 @@ use super::lookup::lookup;
 use super::race::{first_address, race};
 #[cfg(feature = "rustls")]
 use super::tls::{self, Pem, Tls};
-use super::url::{Host, StoreUrl};
+use super::url::{CONNECT_TIMEOUT, Host, StoreUrl};
 #[cfg(feature = "rustls")]
 use crate::backend::StoreErrorKind;
 use crate::backend::{StoreError, StoreResult};
@@ -171,7 +171,11 @@ impl fmt::Display for Servers {
 /// Fails if `url` has a parameter that nothing has taken. None is ignored, since it may be meant to
 /// ask for TLS, or be a misspelt one.
 pub(crate) fn refuse_parameters(url: &StoreUrl) -> Result<(), String> {
-    url.ignored().first().map_or(Ok(()), |name| Err(format!("the parameter {name:?} is unknown")))
+    match url.ignored().first().map(String::as_str) {
+        None => Ok(()),
+        Some(CONNECT_TIMEOUT) => Err("connect_timeout is not a duration such as 5s".to_owned()),
+        Some(name) => Err(format!("the parameter {name:?} is unknown")),
+    }
 }
 
 async fn dial(address: SocketAddr) -> io::Result<TcpStream> {

@@ -229,7 +229,9 @@ impl StoreUrl {
     }
 
     fn name_of<'a>(&self, parameter: &'a Parameter) -> &'a str {
-        if self.is_doubtful || parameter.follows_secret {
+        if parameter.name == CONNECT_TIMEOUT {
+            CONNECT_TIMEOUT
+        } else if self.is_doubtful || parameter.follows_secret {
             HIDDEN
         } else if parameter.is_well_formed() {
             &parameter.name
@@ -420,6 +422,9 @@ fn decode(text: &str, what: &str) -> Result<String, String> {
     let decoded = percent_decode_str(text).decode_utf8();
     decoded.map(Into::into).map_err(|_| format!("{what} is not valid UTF-8"))
 }
+
+/// The parameter that every store takes, unless its value is no duration.
+pub(crate) const CONNECT_TIMEOUT: &str = "connect_timeout";
 
 const HIDDEN: &str = "***";
 

@@ -14,6 +14,23 @@ pub(crate) fn ignored_parameters(address: &str, names: &str) {
 }
 
 /// A PostgreSQL URL selects a schema, as those of tenants do, and nothing keeps their keys apart.
+/// Logs a mistake in the URL, and returns its text for the command, which has no log.
+pub(crate) fn unreadable_timeout(address: &str) -> &'static str {
+    const TEXT: &str = "in the store's URL, connect_timeout is not a duration such as 5s, so it is \
+        ignored: write a number above zero, and a unit in lower case";
+    event!(WARN, "{TEXT}", "distlock.address" = address);
+    TEXT
+}
+
+/// Like [`unreadable_timeout`].
+pub(crate) fn odd_path(address: &str) -> &'static str {
+    const TEXT: &str = "the path in the store's URL has invisible characters, white space at its end, \
+        or a # comment, so its locks do not exclude those of instances that have the path without \
+        them; to correct it, stop all instances first, and to keep it, percent-encode them";
+    event!(ERROR, "{TEXT}", "distlock.address" = format!("{address:?}"));
+    TEXT
+}
+
 pub(crate) fn schema_without_namespace(address: &str) {
     event!(
         WARN,
