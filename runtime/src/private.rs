@@ -29,6 +29,7 @@ pub use crate::backend::mysql::MysqlSession;
 pub use crate::backend::postgres::PostgresProbe;
 #[cfg(feature = "redis")]
 pub use crate::backend::redis::ExaminedServer;
+pub use crate::backend::toolkit::tls_parameters::TLS_FEATURES;
 pub use crate::call::acquire::Acquire;
 pub use crate::call::cells::{HeldCell, RefusalCell};
 pub use crate::call::entries::Entries;

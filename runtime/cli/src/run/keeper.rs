@@ -125,7 +125,7 @@ impl Keeper<'_> {
             connected = connecting => {
                 store::warn_of_mistakes(store, connected.as_ref().ok());
                 connected.map_err(|error| {
-                    say(error);
+                    say(store::explain(&error));
                     Outcome::Failed
                 })
             }

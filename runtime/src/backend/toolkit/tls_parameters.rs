@@ -94,7 +94,7 @@ fn with_client(pem: Pem, chain: PemFile, key: PemFile) -> Result<Pem, String> {
     Ok(Pem { client: Some(read()?), ask_client: Some(Arc::new(move || Ok(read()?))), ..pem })
 }
 
-/// What a URL that asks for TLS needs. It ends its message.
-pub(crate) const TLS_FEATURES: &str = "the feature \"tls-aws-lc-rs\" or \"tls-ring\" of distlock: \
+/// What a URL that asks for TLS needs. It ends its message, where the command replaces it.
+pub const TLS_FEATURES: &str = "the feature \"tls-aws-lc-rs\" or \"tls-ring\" of distlock: \
     choose the provider that your program already has (see cargo tree), because a second one makes \
     rustls's ClientConfig::builder() panic";
