@@ -19,6 +19,7 @@ lock_template! {
     CAPPED = "conflicts", max_hold = "5s";
     FENCED = "fenced", fencing = true;
     READ = "read", shared = true;
+    PAIR = "pair", max_holders = 2;
     RETRIED = "conflicts", wait = "0s", retry_errors = "5s";
     BOTH_LEASES = "conflicts", lease = 10 * SECOND, max_hold = 5 * SECOND;
     BOTH_RETRIES = "conflicts", wait = SECOND, retry_errors = SECOND
@@ -66,6 +67,31 @@ async fn several_holders_have_no_token_whatever_another_place_asks_for() {
     }
     let both = LockClient::in_memory().lock_all([FENCED.key(), READ.key()]).acquire().await;
     both.unwrap().fencing_token_of(&FENCED.key()).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn kind_of_the_call_wins_over_that_of_the_template() {
+    let locks = LockClient::in_memory();
+
+    for (request, holders) in
+        [(locks.lock(READ.key()).max_holders(2), 2), (locks.lock(PAIR.key()).shared(), 3)]
+    {
+        let mut guards = Vec::new();
+        for _ in 0..3 {
+            guards.extend(request.clone().try_acquire().await.unwrap());
+        }
+        assert_eq!(guards.len(), holders);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn nested_call_enters_an_outer_lock_that_is_not_reentrant() {
+    let locks = LockClient::in_memory();
+    let request = || locks.lock(LockKey::literal(KEY));
+
+    let nested = request().not_reentrant().run(async |_| request().run(async |_| ()).await).await;
+
+    nested.unwrap().unwrap();
 }
 
 #[tokio::test(start_paused = true)]
