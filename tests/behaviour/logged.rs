@@ -23,6 +23,12 @@ pub(crate) fn about(text: &str) -> Vec<String> {
     lines.iter().filter(|line| line.contains(text)).cloned().collect()
 }
 
+/// Removes and returns all events and spans so far.
+#[allow(dead_code, reason = "for the program `secrets`")]
+pub(crate) fn take() -> Vec<String> {
+    std::mem::take(&mut LINES.lock().unwrap_or_else(PoisonError::into_inner))
+}
+
 /// The events at the levels WARN and ERROR.
 pub(crate) fn warnings() -> Vec<String> {
     about("").into_iter().filter(|it| it.starts_with("WARN") || it.starts_with("ERROR")).collect()

@@ -9,6 +9,7 @@ mod cargo;
 mod cluster;
 mod commands;
 mod compatible_server;
+pub mod damage;
 mod eventually;
 mod folder;
 mod imitation;

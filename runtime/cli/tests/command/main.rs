@@ -13,6 +13,7 @@ mod look;
 mod outages;
 mod released;
 mod run;
+mod secrets;
 mod stores;
 mod terminal;
 #[cfg(target_os = "linux")]

@@ -75,6 +75,53 @@ fn ignored_parameters_are_named_once() {
 }
 
 #[test]
+fn mistakes_that_the_library_only_logs_are_printed() {
+    let place = Place::shared();
+    let folder = place.folder.path().display();
+    for (url, mistake) in [
+        (format!("{}?connect_timeout=5S", place.server.url()), "is not a duration such as 5s"),
+        (format!("file://{folder}/lo\u{200b}cks"), "stop all instances first"),
+    ] {
+        for words in ["run K true", "migrate", "doctor"] {
+            let done = output(place.distlock(words).env("DISTLOCK_URL", &url));
+            let said = text(&done.stdout) + &text(&done.stderr);
+            // `doctor` wraps its lines.
+            let said = said.split_whitespace().collect::<Vec<_>>().join(" ");
+            assert!(done.status.success() && !said.contains("remove them"), "{words}: {said}");
+            assert_eq!(said.matches(mistake).count(), 1, "{words}: {said}");
+        }
+    }
+}
+
+#[test]
+fn parameter_that_needs_tls_names_no_feature_that_the_command_lacks() {
+    let place = Place::shared();
+    // A build that has TLS stops at the missing file, so no build connects.
+    for url in ["redis://h/?ssl=true", "postgres://h/shop?sslmode=require"] {
+        let url = format!("{url}&tls_root_cert=missing");
+        let error = distlock::LockClient::builder().url(&url).build().unwrap_err().to_string();
+        let cause = if error.contains("tls-ring") { "--features tls" } else { "cannot read" };
+        for words in ["run K true", "ls", "doctor"] {
+            let said = text(&output(place.distlock(words).env("DISTLOCK_URL", &url)).stderr);
+            assert!(said.contains(cause) && !said.contains("tls-ring"), "{words}: {said}");
+        }
+    }
+}
+
+#[test]
+fn run_passes_on_a_url_from_the_environment_but_not_one_from_a_file() {
+    let place = Place::shared();
+    fs::write(place.folder.path().join("url"), place.server.url()).unwrap();
+
+    let inherited = output(&mut place.run("", "env"));
+    let from_file = output(place.run("--url-file url", "env").env_remove("DISTLOCK_URL"));
+
+    assert!(inherited.status.success() && from_file.status.success());
+    assert!(text(&inherited.stdout).contains(&format!("DISTLOCK_URL={}", place.server.url())));
+    assert!(!text(&from_file.stdout).contains(&place.server.url()));
+}
+
+#[test]
 fn help_says_that_the_lock_waits_for_background_processes() {
     let said = text(&output(&mut Place::shared().distlock("help run")).stdout);
     assert!(said.contains("background processes"), "{said}");

@@ -1,0 +1,136 @@
+//! Settings as people type and paste them.
+
+use distlock::{LockClient, LockKey};
+use testkit::{ran_in_own_process, server_folder};
+
+use crate::logged;
+
+/// What building a client for `url` logs as a warning or an error. Building does not connect.
+fn logged_for(url: &str) -> Vec<String> {
+    logged::take();
+    LockClient::builder().url(url).build().expect(url);
+    logged::warnings()
+}
+
+#[track_caller]
+fn assert_odd_paths_are_logged(start: &str, odd: &[&str]) {
+    logged::listen();
+    for path in ["/locks ?connect_timeout=5", "/locks /", "/lo\u{200b}cks"].iter().chain(odd) {
+        let told = logged_for(&format!("{start}{path}"));
+        let is_told = |line: &str| line.starts_with("ERROR") && line.contains("stop all instances");
+        assert!(matches!(&told[..], [line] if is_told(line)), "{path:?}: {told:?}");
+    }
+    for path in ["/locks \r\n", "/my%20locks", "/my locks", "/locks%20%23", "/a%E2%80%8B", "/锁"] {
+        assert_eq!(logged_for(&format!("{start}{path}")), [""; 0], "{path:?}");
+    }
+}
+
+mod odd_path_is_logged_as_an_error {
+    use super::*;
+
+    #[tokio::test]
+    #[cfg(target_os = "linux")]
+    async fn file() {
+        if ran_in_own_process() {
+            return;
+        }
+        let folder = server_folder();
+        let start = format!("file://{}", folder.path().display());
+        assert_odd_paths_are_logged(&start, &[]);
+
+        // The locks stay where they were, which is also where the encoded path has them.
+        let [odd, encoded, clean] = ["a\u{200b}", "a%E2%80%8B", "a"]
+            .map(|name| LockClient::builder().url(format!("{start}/{name}")).build().unwrap());
+        let _guard = odd.lock(LockKey::literal("k")).acquire().await.unwrap();
+        assert!(encoded.lock(LockKey::literal("k")).try_acquire().await.unwrap().is_none());
+        assert!(clean.lock(LockKey::literal("k")).try_acquire().await.unwrap().is_some());
+    }
+
+    #[test]
+    #[cfg_attr(not(feature = "etcd"), ignore = "needs --features etcd")]
+    fn etcd() {
+        if !ran_in_own_process() {
+            assert_odd_paths_are_logged("etcd://h", &[]);
+        }
+    }
+
+    #[test]
+    #[cfg_attr(not(feature = "zookeeper"), ignore = "needs --features zookeeper")]
+    fn zookeeper() {
+        if !ran_in_own_process() {
+            assert_odd_paths_are_logged("zookeeper://h", &["/locks # live", "/locks ?session=5s"]);
+            assert_eq!(logged_for("zookeeper://h/locks#1"), [""; 0]);
+        }
+    }
+}
+
+#[test]
+fn namespace_with_a_character_of_no_width_is_logged_as_an_error() {
+    if ran_in_own_process() {
+        return;
+    }
+    logged::listen();
+    for sign in "\u{200c}\u{200d}\u{200e}\u{200f}\u{2060}\u{ad}\u{61c}".chars() {
+        LockClient::builder().url("memory:").namespace(format!("sh{sign}op")).build().unwrap();
+        let told = logged::about(&format!("sh{}op", sign.escape_unicode()));
+        assert!(matches!(&told[..], [line] if line.starts_with("ERROR")), "{sign:?}: {told:?}");
+    }
+}
+
+#[test]
+fn what_precedes_the_scheme_is_named() {
+    for (url, cause) in [
+        ("\"redis://:PW@db\"", "begins with a quote"),
+        (" 'redis://:PW@db'", "begins with a quote"),
+        ("“redis://:PW@db”", "begins with a quote"),
+        ("\u{feff}redis://:PW@db", "byte order mark"),
+        ("\u{200b}redis://:PW@db", "invisible character"),
+    ] {
+        let error = LockClient::builder().url(url).build().unwrap_err().to_string();
+        assert!(error.contains(cause) && !error.contains("PW"), "{url}: {error}");
+    }
+}
+
+#[tokio::test]
+#[cfg(target_os = "linux")]
+async fn credentials_and_certificates_have_no_effect_without_a_server() {
+    let folder = server_folder();
+    for url in ["memory:".to_owned(), format!("file://{}", folder.path().display())] {
+        let builder = LockClient::builder()
+            .url(url)
+            .credentials(|| async { Err("it was called".into()) })
+            .tls_root_cert("not PEM")
+            .tls_client_cert("not PEM", "not PEM");
+        crate::sweep::assert_works(builder).await;
+    }
+}
+
+const NO_DURATION: &str = "connect_timeout is not a duration such as 5s";
+
+#[test]
+fn connect_timeout_that_is_no_duration_is_a_warning_without_the_value() {
+    if ran_in_own_process() {
+        return;
+    }
+    logged::listen();
+    for url in [
+        "redis://db/?connect_timeout=5S",
+        "redis://db/?password=PW&connect_timeout=5S",
+        "redlock://a,b,c/?connect_timeout=5;password=PW",
+    ] {
+        let told = logged_for(url);
+        assert!(matches!(&told[..], [line] if line.starts_with("WARN")), "{url}: {told:?}");
+        assert!(told[0].contains(NO_DURATION), "{told:?}");
+        assert!(!told[0].contains("5S") && !told[0].contains("PW"), "{told:?}");
+    }
+}
+
+#[test]
+#[cfg_attr(not(feature = "full"), ignore = "needs every driver: --features full")]
+fn stores_that_refuse_unused_parameters_say_what_is_wrong_with_connect_timeout() {
+    for start in ["etcd://h", "zookeeper://h"] {
+        let builder = LockClient::builder().url(format!("{start}/locks?connect_timeout=5S"));
+        let error = builder.build().unwrap_err().to_string();
+        assert!(error.contains(NO_DURATION) && !error.contains("5S"), "{error}");
+    }
+}
