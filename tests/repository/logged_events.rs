@@ -72,7 +72,7 @@ const LISTED: &[(&str, &str)] = &[
     ("no_tick_left", "no ticks left"),
     ("nodes_on_one_server", "two nodes of a quorum"),
     ("odd_namespace", "invisible characters"),
-    ("odd_path", "invisible characters"),
+    ("odd_path", "the URL's path"),
     ("outermost_call_lacks", "the outermost call on its key lacks"),
     ("overloaded", "keeps refusing callers"),
     ("overlong", "far longer than usual"),
