@@ -10,6 +10,7 @@ mod common;
 mod every_store;
 mod format_3;
 mod old_program;
+mod releases;
 
 use std::env;
 use std::sync::LazyLock;
@@ -19,7 +20,7 @@ use testkit::Orders;
 /// The release whose clients play.
 fn release() -> &'static str {
     static NAMED: LazyLock<Option<String>> = LazyLock::new(|| env::var("DISTLOCK_RELEASE").ok());
-    NAMED.as_deref().unwrap_or(old_program::LAST)
+    NAMED.as_deref().unwrap_or_else(releases::last)
 }
 
 /// The whole life of a child of the current version; passes at once where it is run as a test.

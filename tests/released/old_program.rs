@@ -9,17 +9,21 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{LazyLock, Mutex};
 
+use crate::releases::{self, Release};
+
 /// The player of `release`, built at its first use.
 pub(crate) fn player(release: &'static str) -> PathBuf {
     static BUILT: Mutex<BTreeMap<&str, PathBuf>> = Mutex::new(BTreeMap::new());
-    assert!(RELEASES.contains(&release), "no release {release:?}; there are {RELEASES:?}");
+    let commits: Vec<_> = releases::all().map(|release| release.commit).collect();
+    assert!(commits.contains(&release), "no release {release:?}; there are {commits:?}");
     let mut built = BUILT.lock().expect("the players build: see the first failure");
     built.entry(release).or_insert_with(|| build(release)).clone()
 }
 
 fn build(release: &str) -> PathBuf {
     static FOLDER: LazyLock<PathBuf> = LazyLock::new(|| {
-        let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("released-{LAST}"));
+        let name = format!("released-{}", releases::last());
+        let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
         put_together(&folder);
         folder
     });
@@ -34,16 +38,17 @@ fn put_together(folder: &Path) {
     let tests = testkit::repository().join("tests");
     let released = tests.join("released");
     fs::create_dir_all(folder.join("src/support")).expect("a folder of our own");
-    for release in RELEASES {
-        fill_once(&folder.join(release), |into| check_out(release, into));
-        let player = format!("{release}.rs");
-        copy(&released.join("players").join(&player), &folder.join("src").join(&player));
+    for release in releases::all() {
+        let commit = release.commit;
+        fill_once(&folder.join(commit), |into| check_out(commit, into));
+        let source = source_of_player(release, &released.join("players"));
+        write(&folder.join(format!("src/{commit}.rs")), &source);
     }
+    write(&folder.join("Cargo.toml"), &manifest_of_players());
     if !folder.join("Cargo.lock").exists() {
-        copy(&folder.join(LAST).join("Cargo.lock"), &folder.join("Cargo.lock"));
+        copy(&folder.join(releases::last()).join("Cargo.lock"), &folder.join("Cargo.lock"));
     }
     for (from, to) in [
-        (released.join("players/Cargo.toml"), "Cargo.toml"),
         (released.join("players/support.rs"), "src/support.rs"),
         (released.join("player.rs"), "src/player.rs"),
         (released.join("every_store/player.rs"), "src/store_player.rs"),
@@ -53,6 +58,52 @@ fn put_together(folder: &Path) {
     ] {
         copy(&from, &folder.join(to));
     }
+}
+
+/// The `main` of the player of `release`.
+fn source_of_player(release: Release, players: &Path) -> String {
+    let Release { version, commit, format } = release;
+    // The only releases of formats 1 and 2 have players of their own.
+    let name = if format < 3 { format!("{commit}.rs") } else { format!("format_{format}.rs") };
+    read(&players.join(name)).replace("VERSION", version).replace("COMMIT", commit)
+}
+
+/// The manifest of all players. They are one package, so that their dependencies are built once. Each
+/// released library is behind a feature of its name.
+fn manifest_of_players() -> String {
+    let commits: Vec<_> = releases::all().map(|release| release.commit).collect();
+    let mut manifest = format!(
+        r#"
+        package = {{ name = "released-players", version = "0.0.0", edition = "2024", publish = false }}
+        workspace.exclude = {commits:?}
+        profile.dev = {{ debug = false, incremental = false }}
+
+        [dependencies]
+        rustix = {{ version = "1", default-features = false, features = ["std", "process", "time"] }}
+        tokio = {{ version = "1.49", features = ["rt-multi-thread"] }}
+        "#
+    );
+    for Release { commit, format, .. } in releases::all() {
+        let features: &[_] = match format {
+            1 => &["cluster"],
+            _ => &["cluster", "etcd", "file", "mysql", "postgres", "sentinel", "zookeeper"],
+        };
+        manifest += &format!(
+            r#"
+            [[bin]]
+            name = "player-{commit}"
+            path = "src/{commit}.rs"
+
+            [dependencies.distlock-{commit}]
+            package = "distlock"
+            path = "{commit}/runtime"
+            optional = true
+            default-features = false
+            features = {features:?}
+            "#
+        );
+    }
+    manifest
 }
 
 /// Makes `folder` unless it is there. An interrupted run leaves no half of it.
@@ -95,14 +146,15 @@ fn untar(archive: &Path, into: &Path) {
 }
 
 fn copy(from: &Path, to: &Path) {
-    let text = fs::read(from).unwrap_or_else(|error| panic!("{}: {error}", from.display()));
-    if !fs::read(to).is_ok_and(|there| there == text) {
-        fs::write(to, text).expect("a folder of our own");
-    }
+    write(to, &read(from));
 }
 
-const RELEASES: [&str; 9] = [
-    "042f75a", "f21f01e", "a3dbe91", "a067422", "a0ffda52", "6f2704a8", "a040be85", "53ee40a6",
-    LAST,
-];
-pub(crate) const LAST: &str = "3e2caa91";
+fn read(file: &Path) -> String {
+    fs::read_to_string(file).unwrap_or_else(|error| panic!("{}: {error}", file.display()))
+}
+
+fn write(file: &Path, text: &str) {
+    if !fs::read_to_string(file).is_ok_and(|there| there == text) {
+        fs::write(file, text).expect("a folder of our own");
+    }
+}

@@ -9,6 +9,7 @@ mod every_store;
 mod mixed_kinds;
 mod old_program;
 mod player;
+mod releases;
 
 use std::time::{Duration, Instant};
 

@@ -1,6 +1,6 @@
-//! A player of version 0.1.6.
+//! A player of version VERSION.
 
-extern crate distlock_53ee40a6 as distlock;
+extern crate distlock_COMMIT as distlock;
 // The player imports from the kit, which cannot be built with this library.
 extern crate self as testkit;
 
