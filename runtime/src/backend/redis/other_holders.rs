@@ -17,8 +17,12 @@ impl OtherHolders {
 
     /// Whether this acquire should expect other holders.
     pub(crate) fn are_expected(&self) -> bool {
-        let one_less = |left: u8| left.checked_sub(1);
-        self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_less).is_ok()
+        let left = self.0.load(Ordering::Relaxed);
+        if left > 0 {
+            // No retry: if concurrent acquires count as one, the guess only lasts a little longer.
+            let _ = self.0.compare_exchange(left, left - 1, Ordering::Relaxed, Ordering::Relaxed);
+        }
+        left > 0
     }
 }
 

@@ -1,22 +1,21 @@
 //! Mutual exclusion and cleanup under random network faults, one run per seed.
 
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::*;
 use crate::{HeldLock, LockClient, LockKey};
 
 /// A small generator, the same in every run of a seed.
 #[derive(Debug)]
-struct Dice(AtomicU64);
+struct Dice(Mutex<u64>);
 
 impl Dice {
     fn below(&self, end: u64) -> u64 {
-        let step = |seed: u64| {
-            seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407)
-        };
-        let last = self.0.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |seed| Some(step(seed)));
-        (step(last.unwrap()) >> 33) % end
+        let mut seed = self.0.lock().unwrap();
+        *seed =
+            seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        (*seed >> 33) % end
     }
 }
 
@@ -33,7 +32,7 @@ fn fate(dice: &Dice) -> Fate {
 }
 
 async fn run(seed: u64, count: usize) {
-    let dice = Arc::new(Dice(AtomicU64::new(seed)));
+    let dice = Arc::new(Dice(Mutex::new(seed)));
     let nodes: Vec<_> = (0..count).map(|_| Faulty::new()).collect();
     for node in &nodes {
         let dice = Arc::clone(&dice);
