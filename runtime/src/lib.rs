@@ -1,5 +1,8 @@
 #![doc = include_str!("links.md")]
 #![doc = include_str!("../README.md")]
+// Nightly's next trait solver exceeds the default while it proves that the futures of Sentinel and
+// Cluster are `Send`.
+#![recursion_limit = "256"]
 // Shows the required feature on each item.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 // The docs link to items of every feature, which do not exist when the feature is off.
