@@ -13,41 +13,53 @@ on:
 permissions:
   contents: read
 
+# The Rust that we test. It is pinned, since a new lint or a reworded compiler message would fail every
+# pull request. Raise it here, in the image below, and with cargo-semver-checks in .ci/run.
+env:
+  RUST: "1.95"
+
 jobs:
   checks:
     runs-on: ubuntu-latest
     # The tests take their servers from Debian's packages.
-    container: rust:1-bookworm
+    container: rust:1.95-bookworm
     timeout-minutes: 120
     strategy:
       fail-fast: false
       matrix:
-        # "" is the default stages. The extended checks run each week, and by hand.
-        stages: >-
+        # "" is the default stages. The extended checks run each week, and by hand. So do the rows with
+        # "newest", which show what the next Rust and newer dependencies will break.
+        include: >-
           ${{ fromJSON((github.event_name == 'push' || github.event_name == 'pull_request')
-          && '["", "deny workflow"]'
-          || '["all_servers", "all_stores", "all_peers", "older_releases", "all_features platforms oldest_rust",
-          "lower_bounds docs_rs packages", "semver", "advisories", "providers loom", "mutex_order",
-          "simulator", "drill soak fuzz"]') }}
+          && '[{"stages": ""}, {"stages": "deny workflow"}]'
+          || '[{"stages": "", "newest": "rust"}, {"stages": "", "newest": "dependencies"},
+          {"stages": "all_servers"}, {"stages": "all_stores"}, {"stages": "all_peers"}, {"stages": "older_releases"},
+          {"stages": "all_features platforms oldest_rust"}, {"stages": "lower_bounds docs_rs packages"},
+          {"stages": "semver"}, {"stages": "advisories"}, {"stages": "providers loom"}, {"stages": "simulator"},
+          {"stages": "mutex_order"}, {"stages": "drill soak fuzz"}]') }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           # Released clients are built from the history.
           fetch-depth: 0
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
-      - uses: actions/setup-go@v5
+      - uses: actions/setup-go@v6
         if: matrix.stages == 'all_stores' || matrix.stages == 'all_peers'
         with:
           go-version: stable
+      - run: rustup default stable
+        if: matrix.newest == 'rust'
       - name: Install what .ci/run expects
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           rustup component add clippy rustfmt
           apt-get update
           apt-get install --yes --no-install-recommends default-jdk-headless jq maven npm python3-pip python3-venv
+      - run: cargo update
+        if: matrix.newest == 'dependencies'
       # Fails if Cargo.lock is out of date, which the stages would otherwise update in silence.
       - run: cargo fetch --locked
       - run: .ci/run ${{ matrix.stages }}
@@ -57,7 +69,8 @@ jobs:
     runs-on: macos-latest
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
+      - run: rustup default ${{ env.RUST }}
       - run: cargo run --locked -p distlock-examples --example oversell
       # With the system's bash 3.2, even if Homebrew has a newer one.
       - run: /bin/bash tests/run
@@ -67,6 +80,7 @@ jobs:
     runs-on: windows-latest
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
+      - run: rustup default ${{ env.RUST }}
       - run: cargo run --locked -p distlock-examples --example oversell
       - run: cargo build --locked -p distlock-examples --examples --all-features
