@@ -6,6 +6,8 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
+use super::machine::remove_variables;
+
 /// The root of the repository.
 pub fn repository() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("the kit is in tests/kit")
@@ -22,13 +24,8 @@ pub fn built(folder: &Path, arguments: &[&str]) -> PathBuf {
     let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.args(["build", "--quiet", "--message-format", "json-render-diagnostics"]).args(arguments);
     // Cargo has set these for the test. Build scripts that watch them would run again.
-    for (name, _) in env::vars_os() {
-        let is_ours =
-            |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
-        if name.to_str().is_some_and(is_ours) {
-            cargo.env_remove(name);
-        }
-    }
+    remove_variables(&mut cargo, "CARGO_PKG_");
+    remove_variables(&mut cargo, "CARGO_MANIFEST_");
     let output = cargo.current_dir(folder).stderr(Stdio::inherit()).output();
     let output = output.expect("cargo is installed");
     assert!(output.status.success(), "{cargo:?} failed");

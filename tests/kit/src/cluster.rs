@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use redis::{FromRedisValue, RedisResult};
 
+use super::port::free_port;
 use super::proxy::Proxy;
 use super::redis_server::{Data, RedisServer};
 
@@ -58,34 +59,16 @@ impl Cluster {
 
     pub fn planned(plan: Plan) -> Self {
         let count = if plan.replicas { 2 * PRIMARIES } else { PRIMARIES };
-        let servers: Vec<_> = (0..count)
-            .map(|_| {
-                RedisServer::with_arguments(&[
-                    "--cluster-enabled",
-                    "yes",
-                    "--cluster-node-timeout",
-                    "1000",
-                    // Keep replicas eligible, however long an election takes on a busy machine.
-                    "--cluster-replica-validity-factor",
-                    "0",
-                    // Keep serving the other slots while a slot has no primary.
-                    "--cluster-require-full-coverage",
-                    "no",
-                    "--repl-diskless-sync-delay",
-                    "0",
-                ])
-            })
-            .collect();
-        let proxies: Vec<_> = servers
-            .iter()
-            .filter(|_| plan.proxies)
-            .map(|server| {
-                let proxy = Proxy::start(server.address());
-                let port = proxy.address().port().to_string();
-                server.run::<()>(&["CONFIG", "SET", "cluster-announce-port", &port]);
-                proxy
-            })
-            .collect();
+        let (mut servers, mut proxies) = (Vec::new(), Vec::new());
+        for _ in 0..count {
+            if plan.proxies {
+                let (server, proxy) = Self::node_behind_proxy(NODE_ARGUMENTS);
+                servers.push(server);
+                proxies.push(proxy);
+            } else {
+                servers.push(RedisServer::with_arguments(NODE_ARGUMENTS));
+            }
+        }
         let ids = servers.iter().map(|server| server.run(&["CLUSTER", "MYID"])).collect();
         let cluster = Self { servers, ids, proxies };
         cluster.join();
@@ -97,6 +80,16 @@ impl Cluster {
             }
         }
         cluster
+    }
+
+    /// Starts a node that announces the port of a proxy as its own.
+    pub fn node_behind_proxy(arguments: &[&str]) -> (RedisServer, Proxy) {
+        // Redis 6.2 ignores this setting if it is changed after the start.
+        let port = free_port();
+        let announce = ["--cluster-announce-port", &port.to_string()];
+        let server = RedisServer::with_arguments(&[arguments, &announce].concat());
+        let proxy = Proxy::start_on(port, server.address());
+        (server, proxy)
     }
 
     fn join(&self) {
@@ -371,3 +364,18 @@ fn wait(what: &str, mut condition: impl FnMut() -> bool) {
 const PRIMARIES: usize = 3;
 const SLOTS: u16 = 16_384;
 const LIMIT: Duration = Duration::from_secs(30);
+
+const NODE_ARGUMENTS: &[&str] = &[
+    "--cluster-enabled",
+    "yes",
+    "--cluster-node-timeout",
+    "1000",
+    // Keep replicas eligible, however long an election takes on a busy machine.
+    "--cluster-replica-validity-factor",
+    "0",
+    // Keep serving the other slots while a slot has no primary.
+    "--cluster-require-full-coverage",
+    "no",
+    "--repl-diskless-sync-delay",
+    "0",
+];

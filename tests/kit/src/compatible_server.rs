@@ -13,7 +13,9 @@ use tempfile::TempDir;
 
 use super::cargo::repository;
 use super::folder::server_folder;
+use super::machine::server_command;
 use super::port::free_port;
+use super::query::query;
 use super::redis_server::RedisServer;
 
 /// A server or proxy on a free port. Dropping it stops it.
@@ -31,7 +33,7 @@ impl CompatibleServer {
     pub fn kvrocks() -> Self {
         static PROGRAM: LazyLock<PathBuf> = LazyLock::new(|| installed("kvrocks").join("kvrocks"));
         let (port, folder) = (free_port(), server_folder());
-        let mut command = Command::new(&*PROGRAM);
+        let mut command = server_command(&*PROGRAM);
         command.args(["--bind", "127.0.0.1", "--port", &port.to_string(), "--dir"]);
         Self::start(command.arg(folder.path()), port, Vec::new(), folder)
     }
@@ -55,7 +57,7 @@ impl CompatibleServer {
         );
         let file = folder.path().join("nutcracker.yml");
         fs::write(&file, settings).expect("our own folder");
-        let mut command = Command::new(&*PROGRAM);
+        let mut command = server_command(&*PROGRAM);
         // Debian's build would log to a folder that only its installation creates.
         command.arg("-o").arg(folder.path().join("output.log"));
         // Without `-a`, its statistics would listen on every address.
@@ -70,13 +72,8 @@ impl CompatibleServer {
     /// Runs a command, on a new connection.
     #[track_caller]
     pub fn run<T: FromRedisValue>(&self, words: &[&str]) -> T {
-        let info: redis::ConnectionInfo = self.url().parse().expect("our own URL");
-        // twemproxy would hang up on the library's name.
-        let settings = info.redis_settings().clone().set_skip_set_lib_name();
-        let client = redis::Client::open(info.set_redis_settings(settings)).expect("our own URL");
-        let reply = client
-            .get_connection()
-            .and_then(|mut to| redis::cmd(words[0]).arg(&words[1..]).query(&mut to));
+        let reply = query((Ipv4Addr::LOCALHOST, self.port).into(), None, words, START_LIMIT)
+            .and_then(|reply| Ok(redis::from_redis_value(reply.extract_error()?)?));
         reply.unwrap_or_else(|error| panic!("{words:?}: {error}"))
     }
 

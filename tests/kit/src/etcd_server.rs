@@ -3,7 +3,7 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::sync::{Arc, LazyLock, Mutex};
 use std::time::{Duration, Instant};
 
@@ -17,6 +17,7 @@ use tokio::time::{sleep, timeout};
 use super::at_exit;
 use super::eventually::eventually;
 use super::folder::server_folder;
+use super::machine::{remove_variables, server_command};
 use super::port::free_port;
 use super::process::freeze;
 
@@ -358,7 +359,9 @@ impl Member {
 
     fn start(&self) {
         let log = std::fs::File::create(&self.log).expect("a file in our own folder");
-        let mut command = Command::new("etcd");
+        let mut command = server_command("etcd");
+        // etcd would take settings from these, and exits if one repeats an argument.
+        remove_variables(&mut command, "ETCD_");
         command.args(&self.arguments).stdout(Stdio::null()).stderr(log);
         let child = command.spawn().unwrap_or_else(|error| {
             panic!("cannot start etcd ({error}): install it, or run ./tests/run, which does")

@@ -13,9 +13,11 @@ pub mod damage;
 mod eventually;
 mod folder;
 mod imitation;
+mod machine;
 mod port;
 mod process;
 mod proxy;
+mod query;
 mod redis_server;
 mod resp;
 pub mod scripts;
@@ -55,6 +57,7 @@ pub use self::compatible_server::CompatibleServer;
 pub use self::eventually::{eventually, unique_key};
 pub use self::folder::server_folder;
 pub use self::imitation::Imitation;
+pub use self::machine::remove_variables;
 pub use self::port::{free_port, is_port_free};
 pub use self::process::{Orders, Process, ran_in_own_process};
 pub use self::proxy::{Gate, Proxy};
@@ -62,7 +65,7 @@ pub use self::redis_server::{Data, RedisServer};
 pub use self::sentinel::{SentinelOptions, SentinelSetup};
 pub use self::server_clock::ServerClock;
 pub use self::sharding_proxy::{Keyless, ShardingProxy};
-pub use self::version::acquire_command;
+pub use self::version::{acquire_command, is_redis_6, setting_against_writes};
 #[cfg(feature = "stores")]
 pub use self::{
     deployment::Deployment,

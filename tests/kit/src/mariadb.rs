@@ -1,7 +1,7 @@
 //! A MariaDB server for tests, and a way to run statements that bypasses the library.
 
 use std::path::PathBuf;
-use std::process::{ChildStdin, Command, Stdio};
+use std::process::{ChildStdin, Stdio};
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -10,6 +10,7 @@ use std::{fs, process, thread};
 #[cfg(feature = "mysql")]
 use mysql_async::{Conn, Opts, Row, prelude::Queryable};
 
+use super::machine::server_command;
 use super::storage;
 #[cfg(not(feature = "mysql"))]
 use super::without_drivers::mysql::try_run;
@@ -50,7 +51,7 @@ impl MariadbServer {
         let (process, count) = (process::id(), COUNT.fetch_add(1, Ordering::Relaxed));
         let folder = storage::parent().join(format!("distlock-mariadb-{process}-{count}"));
         fs::create_dir(&folder).unwrap();
-        let mut running = Command::new("bash")
+        let mut running = server_command("bash")
             .args(["-c", include_str!("mariadb.sh"), "mariadb.sh"])
             .arg(&folder)
             // Whether commits must survive a crash of the machine.

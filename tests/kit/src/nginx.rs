@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::time::Duration;
 
 use tempfile::TempDir;
@@ -10,6 +10,7 @@ use tokio::net::TcpStream;
 
 use super::eventually::eventually;
 use super::folder::server_folder;
+use super::machine::server_command;
 use super::port::free_port;
 
 /// nginx on a free port. Dropping it stops it.
@@ -45,7 +46,7 @@ impl Nginx {
         );
         let folder = server_folder();
         fs::write(folder.path().join("nginx.conf"), configuration).expect("our own folder");
-        let mut command = Command::new("nginx");
+        let mut command = server_command("nginx");
         command.args(["-c", "nginx.conf", "-e", "errors.log", "-p"]).arg(folder.path());
         let child = command.stdin(Stdio::null()).spawn();
         let child = child.expect("nginx is in the PATH: ./tests/run --all installs it");

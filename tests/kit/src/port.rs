@@ -70,7 +70,8 @@ impl Ports {
 fn reserve_block() -> Option<(u16, File)> {
     (FIRST..LAST).step_by(usize::from(BLOCK)).find_map(|first| {
         let path = env::temp_dir().join(format!("distlock-test-ports-{first}"));
-        let file = File::options().create(true).append(true).open(path).ok()?;
+        // The file may be left from a run of another user, and then we may only read it.
+        let file = File::open(&path).or_else(|_| File::create(&path)).ok()?;
         flock(&file, FlockOperation::NonBlockingLockExclusive).is_ok().then_some((first, file))
     })
 }

@@ -11,6 +11,7 @@ use std::{env, fs, thread};
 #[cfg(feature = "postgres")]
 use tokio_postgres::{NoTls, SimpleQueryMessage, SimpleQueryRow};
 
+use super::machine::{remove_variables, server_command};
 #[cfg(not(feature = "postgres"))]
 use super::without_drivers::postgres::SimpleQueryRow;
 #[cfg(not(feature = "postgres"))]
@@ -205,11 +206,13 @@ fn server_program(name: &str) -> PathBuf {
 
 /// The command for a program that refuses to run as root: root runs it as the user postgres.
 fn as_postgres(program: &Path) -> Command {
-    if !rustix::process::getuid().is_root() {
-        return Command::new(program);
+    let is_root = rustix::process::getuid().is_root();
+    let mut command = server_command(if is_root { Path::new("setpriv") } else { program });
+    if is_root {
+        command.args(["--reuid=postgres", "--regid=postgres", "--clear-groups", "--"]).arg(program);
     }
-    let mut command = Command::new("setpriv");
-    command.args(["--reuid=postgres", "--regid=postgres", "--clear-groups", "--"]).arg(program);
+    // `PGPORT` would move the server, and `PGHOSTADDR` would lead a standby to another primary.
+    remove_variables(&mut command, "PG");
     command
 }
 

@@ -5,18 +5,23 @@
 //! [`Orders`].
 
 use std::env;
-use std::io::{BufRead, Write};
+use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
-use std::sync::mpsc;
+use std::process::{Child, ChildStderr, Command, Stdio};
+use std::sync::{Mutex, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use rustix::io::Errno;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, getpid, kill_process, waitid};
 
 /// A running child. It ends when this handle is dropped or the test process exits.
 #[derive(Debug)]
-pub struct Process(Child);
+pub struct Process {
+    child: Child,
+    /// What the child has written to its stderr. It is complete once the child has exited.
+    errors: Mutex<mpsc::Receiver<String>>,
+}
 
 /// A child's instructions: named values in its environment, and words on its stdin.
 #[derive(Debug)]
@@ -39,29 +44,36 @@ impl Process {
 
     fn spawn(mut command: Command, orders: &[(&str, String)]) -> Self {
         command.env(MARK, "1").envs(orders.iter().map(|(name, value)| (variable(name), value)));
-        command.stdin(Stdio::piped()).stdout(Stdio::null());
-        Self(command.spawn().unwrap_or_else(|error| panic!("{command:?}: {error}")))
+        command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
+        let mut child = command.spawn().unwrap_or_else(|error| panic!("{command:?}: {error}"));
+        let errors = Mutex::new(pass_on(child.stderr.take().expect("piped")));
+        Self { child, errors }
     }
 
     pub fn id(&self) -> u32 {
-        self.0.id()
+        self.child.id()
     }
 
     /// Sends a word, which the child gets by [`Orders::next_word`].
     pub fn tell(&mut self, word: &str) {
-        let stdin = self.0.stdin.as_mut().expect("piped");
+        let stdin = self.child.stdin.as_mut().expect("piped");
         // If the child has exited, the test notices that its reports are missing.
         let _ = writeln!(stdin, "{word}").and_then(|()| stdin.flush());
     }
 
     /// SIGSTOP.
     pub fn pause(&self) {
-        freeze(&self.0);
+        self.signal(Signal::STOP);
+        self.wait_until_frozen();
     }
 
-    /// Waits until the child has called [`Orders::freeze`].
+    /// Waits until the child has called [`Orders::freeze`]. Panics with its error if it exits instead.
     pub fn wait_until_frozen(&self) {
-        wait_until_stopped(Pid::from_child(&self.0));
+        if !stops(&self.child) {
+            let errors = self.errors.lock().expect("only a panic here poisons it");
+            let errors = errors.recv_timeout(STANDS_WITHIN).expect("its stderr ends with it");
+            panic!("the child has exited instead of stopping:\n{errors}");
+        }
     }
 
     /// SIGCONT.
@@ -71,15 +83,15 @@ impl Process {
 
     /// SIGKILL.
     pub fn kill(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
+        let _ = self.child.kill();
+        let _ = self.child.wait();
     }
 
     /// Waits for the child to exit, and returns whether it succeeded.
     pub fn wait(&mut self, limit: Duration) -> bool {
         let start = Instant::now();
         loop {
-            if let Some(status) = self.0.try_wait().expect("our own child") {
+            if let Some(status) = self.child.try_wait().expect("our own child") {
                 return status.success();
             }
             assert!(start.elapsed() < limit, "the child did not end within {limit:?}");
@@ -88,7 +100,7 @@ impl Process {
     }
 
     fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_child(&self.0), signal).expect("our own child");
+        kill_process(Pid::from_child(&self.child), signal).expect("our own child");
     }
 }
 
@@ -115,18 +127,39 @@ pub fn ran_in_own_process() -> bool {
 /// Sends SIGSTOP to a child and waits until it has stopped: on a busy machine its threads keep
 /// running for a while after the signal.
 pub(crate) fn freeze(child: &Child) {
-    let pid = Pid::from_child(child);
-    kill_process(pid, Signal::STOP).expect("our own child");
-    wait_until_stopped(pid);
+    kill_process(Pid::from_child(child), Signal::STOP).expect("our own child");
+    assert!(stops(child), "process {} has exited instead of stopping", child.id());
 }
 
-fn wait_until_stopped(pid: Pid) {
-    let start = Instant::now();
-    let looking = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG;
-    while waitid(WaitId::Pid(pid), looking).expect("our own child").is_none() {
-        assert!(start.elapsed() < STANDS_WITHIN, "child {pid:?} does not stop");
+/// Waits until `child` has stopped. Returns false if it has exited instead.
+fn stops(child: &Child) -> bool {
+    let (start, pid) = (Instant::now(), Pid::from_child(child));
+    loop {
+        match waitid(WaitId::Pid(pid), WaitIdOptions::STOPPED | WaitIdOptions::NOHANG) {
+            Ok(Some(_)) => return true,
+            Ok(None) => assert!(start.elapsed() < STANDS_WITHIN, "child {pid:?} does not stop"),
+            Err(Errno::CHILD) => return false,
+            Err(error) => panic!("cannot wait for child {pid:?}: {error}"),
+        }
         thread::sleep(Duration::from_millis(1));
     }
+}
+
+/// Prints a child's stderr as output of the calling test, so that it appears with that test's failure.
+/// Sends the whole text when the pipe closes.
+fn pass_on(stderr: ChildStderr) -> mpsc::Receiver<String> {
+    let (sender, receiver) = mpsc::channel();
+    thread::spawn(move || {
+        let mut text = String::new();
+        for line in BufReader::new(stderr).split(b'\n') {
+            let line = String::from_utf8_lossy(&line.expect("our own pipe")).into_owned() + "\n";
+            eprint!("{line}");
+            text += &line;
+        }
+        // This fails if the test has dropped the child, and so needs no text.
+        let _ = sender.send(text);
+    });
+    receiver
 }
 
 impl Drop for Process {

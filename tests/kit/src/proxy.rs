@@ -43,17 +43,22 @@ enum SocketOrder {
 impl Proxy {
     /// Starts a proxy in front of a Redis server.
     pub fn start(upstream: SocketAddr) -> Self {
-        Self::start_as(upstream, Shared::new(false))
+        Self::start_on(free_port(), upstream)
+    }
+
+    /// Like `start`, on a `port` that the server had to know beforehand.
+    pub(crate) fn start_on(port: u16, upstream: SocketAddr) -> Self {
+        Self::start_as(port, upstream, Shared::new(false))
     }
 
     /// Starts a proxy for any other protocol. It supports all faults except those for single
     /// requests.
     pub fn blind(upstream: SocketAddr) -> Self {
-        Self::start_as(upstream, Shared::new(true))
+        Self::start_as(free_port(), upstream, Shared::new(true))
     }
 
-    fn start_as(upstream: SocketAddr, shared: Shared) -> Self {
-        let address = (Ipv4Addr::LOCALHOST, free_port()).into();
+    fn start_as(port: u16, upstream: SocketAddr, shared: Shared) -> Self {
+        let address = (Ipv4Addr::LOCALHOST, port).into();
         let shared = Arc::new(shared);
         let (socket_orders, commands) = unbounded_channel();
         let for_thread = Arc::clone(&shared);

@@ -4,7 +4,7 @@ use std::fs;
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::sync::{Arc, LazyLock, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -15,8 +15,10 @@ use tempfile::TempDir;
 
 use super::at_exit;
 use super::folder::server_folder;
+use super::machine::server_command;
 use super::port::{free_port, is_port_free};
 use super::process::freeze;
+use super::query::query;
 use super::server_clock::ServerClock;
 
 /// A redis-server on a free port, with its own data folder. Dropping it stops the server and
@@ -145,10 +147,8 @@ impl RedisServer {
     }
 
     pub fn try_run<T: FromRedisValue>(&self, words: &[&str]) -> RedisResult<T> {
-        let mut connection =
-            redis::Client::open(self.url())?.get_connection_with_timeout(PATIENCE)?;
-        connection.set_read_timeout(Some(START_LIMIT))?;
-        redis::cmd(words[0]).arg(&words[1..]).query(&mut connection)
+        let reply = query(self.address(), None, words, START_LIMIT)?;
+        Ok(redis::from_redis_value(reply.extract_error()?)?)
     }
 
     pub fn process_id(&self) -> u32 {
@@ -232,7 +232,7 @@ fn spawn(
     let log = folder.join("redis.log");
     // Remove the log of an earlier run in this folder: its lines would be mistaken for new ones.
     let _ = fs::remove_file(&log);
-    let mut command = Command::new("redis-server");
+    let mut command = server_command("redis-server");
     let is_sentinel = folder.join(SENTINEL_FILE).exists();
     if is_sentinel {
         command.arg(folder.join(SENTINEL_FILE)).arg("--sentinel");

@@ -1,12 +1,14 @@
 //! A service under real sentinels: a master, two replicas, three sentinels.
 
 use std::collections::HashMap;
+use std::net::Ipv4Addr;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use redis::{ConnectionLike, FromRedisValue, RedisResult};
+use redis::{FromRedisValue, RedisResult};
 
 use super::port::free_port;
+use super::query::query;
 use super::redis_server::{Data, RedisServer};
 
 /// The servers and sentinels of one service. All stop on drop.
@@ -251,15 +253,10 @@ impl SentinelSetup {
 
     fn run<T: FromRedisValue>(&self, port: u16, is_server: bool, words: &[&str]) -> RedisResult<T> {
         let passwords = self.options.passwords.as_ref();
-        let password = passwords.map(|(servers, sentinels)| {
-            let password = if is_server { servers } else { sentinels };
-            format!(":{password}@")
-        });
-        let url = format!("redis://{}127.0.0.1:{port}/", password.unwrap_or_default());
-        let client = redis::Client::open(url)?;
-        let mut connection = client.get_connection_with_timeout(Duration::from_secs(1))?;
-        connection.set_read_timeout(Some(Duration::from_secs(2)))?;
-        let reply = connection.req_command(redis::cmd(words[0]).arg(&words[1..]))?;
+        let password =
+            passwords.map(|(servers, sentinels)| if is_server { servers } else { sentinels });
+        let address = (Ipv4Addr::LOCALHOST, port).into();
+        let reply = query(address, password.map(String::as_str), words, Duration::from_secs(2))?;
         Ok(redis::from_redis_value(reply)?)
     }
 }

@@ -6,7 +6,18 @@ use std::sync::OnceLock;
 /// The command by which the library takes a free lock on the installed server: Redis 7 and Valkey need
 /// no script for it.
 pub fn acquire_command() -> &'static str {
-    if major_version() < 7 { "EVALSHA" } else { "SET" }
+    if is_redis_6() { "EVALSHA" } else { "SET" }
+}
+
+/// A setting with which the installed server refuses new locks while its value is 1, and the code of
+/// its error. Redis 6 lets scripts write in spite of `min-replicas-to-write`.
+pub fn setting_against_writes() -> (&'static str, &'static str) {
+    if is_redis_6() { ("maxmemory", "OOM") } else { ("min-replicas-to-write", "NOREPLICAS") }
+}
+
+/// Whether the installed server is Redis 6, whose limits `runtime/docs/redis.md` lists.
+pub fn is_redis_6() -> bool {
+    major_version() < 7
 }
 
 /// The installed server's major version, parsed from `Redis server v=7.0.15 sha=...`.

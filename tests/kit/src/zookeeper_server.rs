@@ -4,11 +4,12 @@ use std::fs;
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use super::machine::server_command;
 use super::port::free_port;
 use super::{at_exit, storage};
 
@@ -180,7 +181,7 @@ impl Drop for ZookeeperServer {
 
 fn launch(directory: &Path, options: &[String]) -> Child {
     let log = fs::File::create(directory.join("log")).unwrap();
-    Command::new("java")
+    server_command("java")
         // These flags make the JVM start faster and use less CPU.
         .args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xshare:auto", "-Xmx256m"])
         // Remove unused container nodes every 100 ms instead of every minute.

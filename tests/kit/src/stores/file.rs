@@ -17,6 +17,8 @@ struct LockFolder(TempDir);
 
 impl Store {
     pub fn file() -> Self {
+        // Each held lock is an open file.
+        crate::machine::allow_many_open_files();
         Self::Other(Arc::new(LockFolder(server_folder())))
     }
 }
