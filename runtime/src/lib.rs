@@ -46,6 +46,7 @@ mod util;
 pub mod __simulator {
     pub use crate::client::snapshot::ClientSnapshot;
     pub use crate::util::simulated::{Action, Line, World, set_world};
+    pub use crate::util::test_scope::end_drivers_with_this_thread;
 
     pub const MYSQL_SLOTS: u32 = crate::backend::slots::MYSQL_SLOTS;
     pub const POSTGRES_SLOTS: u32 = crate::backend::slots::POSTGRES_SLOTS;

@@ -106,7 +106,10 @@ impl Driver {
             DriverLocation::OwnThread => table.is_left_by_all(),
             DriverLocation::Runtime(_) => true,
         };
-        if may_end && running_tasks == 0 && !work.has_requests() && next == Timestamp::NEVER {
+        let is_done = running_tasks == 0 && !work.has_requests() && next == Timestamp::NEVER;
+        #[cfg(feature = "__simulator")]
+        let is_done = is_done || client.test.has_ended() && table.is_left_by_all();
+        if may_end && is_done {
             self.unregister(&mut table);
             self.is_registered = false;
         }

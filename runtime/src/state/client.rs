@@ -29,6 +29,8 @@ use crate::protocol::waiters::{Process, Waiters};
 use crate::util::clock::{Clock, Timestamp};
 use crate::util::instance::Instance;
 use crate::util::mutex::{Mutex, MutexGuard};
+#[cfg(feature = "__simulator")]
+use crate::util::test_scope::TestScope;
 
 /// The shared state of a `LockClient`.
 pub(crate) struct ClientState {
@@ -56,6 +58,8 @@ pub(crate) struct ClientState {
     pub(crate) release_answered: Notify,
     /// Has a receiver for each future of `finish` or `instrument` that uses this `LockClient`.
     pub(crate) tasks: watch::Sender<()>,
+    #[cfg(feature = "__simulator")]
+    pub(crate) test: TestScope,
     start_driver: StartDriver,
     this: Weak<Self>,
 }
@@ -112,6 +116,8 @@ impl ClientState {
             closing: Notify::new(),
             release_answered: Notify::new(),
             tasks: watch::Sender::new(()),
+            #[cfg(feature = "__simulator")]
+            test: TestScope::current(),
             start_driver,
             this: Weak::clone(this),
         });

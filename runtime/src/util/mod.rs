@@ -23,4 +23,6 @@ pub(crate) mod shown;
 pub(crate) mod simulated;
 pub(crate) mod slow_step;
 pub(crate) mod task;
+#[cfg(feature = "__simulator")]
+pub(crate) mod test_scope;
 pub(crate) mod timeout;

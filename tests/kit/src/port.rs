@@ -20,6 +20,9 @@ use tokio::net::{TcpListener, TcpSocket};
 /// Ports are reserved in blocks. A process owns a block while it holds the lock on the block's
 /// file.
 pub fn free_port() -> u16 {
+    // What listens on this port ends with the test, so no release that is owed to it would be answered.
+    #[cfg(feature = "end-drivers")]
+    distlock::__simulator::end_drivers_with_this_thread();
     static PORTS: Mutex<Ports> = Mutex::new(Ports { blocks: Vec::new(), next: 0..0 });
     let mut ports = PORTS.lock().unwrap_or_else(PoisonError::into_inner);
     (0..1_000)

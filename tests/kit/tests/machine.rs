@@ -73,3 +73,34 @@ async fn interrupted_command_gets_its_reply() {
 
     assert_eq!(popping.join().unwrap(), ["a", "1"]);
 }
+
+#[cfg(all(target_os = "linux", feature = "end-drivers"))]
+#[tokio::test]
+async fn driver_that_owes_a_release_ends_with_its_test() {
+    use std::time::Duration;
+    use std::{fs, thread};
+
+    if ran_in_own_process() {
+        return;
+    }
+    let has_driver = || {
+        let threads = fs::read_dir("/proc/self/task").unwrap().map(Result::unwrap);
+        // A thread may end before its name is read.
+        let mut names = threads.filter_map(|it| fs::read_to_string(it.path().join("comm")).ok());
+        names.any(|name| name.starts_with("distlock-driver"))
+    };
+    let limit = Duration::from_secs(60);
+    let test = async move || {
+        let server = RedisServer::start();
+        let locks = testkit::patient(server.url()).lease(10 * limit).wait(limit).build().unwrap();
+        let _guard = locks.lock(distlock::LockKey::literal("stock")).acquire().await.unwrap();
+        testkit::eventually("a driver runs", limit, async || has_driver()).await;
+        server.kill();
+    };
+
+    thread::spawn(move || testkit::run(Box::pin(async move { test().await }), false))
+        .join()
+        .unwrap();
+
+    testkit::eventually("the driver has ended", limit, async || !has_driver()).await;
+}
