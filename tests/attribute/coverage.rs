@@ -1,5 +1,7 @@
 //! Tools for code coverage count the lines of a locked function.
 
+use std::collections::BTreeSet;
+use std::env::consts::DLL_EXTENSION;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{env, fs};
@@ -30,15 +32,14 @@ fn lines_are_counted_with_a_guard_or_a_pattern() {
     let folder = tempfile::tempdir().unwrap();
     let program = folder.path().join("program.rs");
     fs::write(&program, PROGRAM).unwrap();
-    let this_test = env::current_exe().unwrap();
-    let libraries = this_test.parent().unwrap();
+    let (prelude, folders) = prelude_and_library_folders();
 
     // The MIR lists the regions that have counters, so the test needs none of LLVM's tools.
     let output = Command::new("rustc")
         .args(["--edition=2021", "--crate-type=lib", "-Cinstrument-coverage", "--emit=mir"])
         .arg(format!("--out-dir={}", folder.path().display()))
-        .arg(format!("-Ldependency={}", libraries.display()))
-        .arg(format!("--extern=pedantic_prelude={}", newest_prelude(libraries).display()))
+        .args(folders.iter().map(|folder| format!("-Ldependency={}", folder.display())))
+        .arg(format!("--extern=pedantic_prelude={}", prelude.display()))
         .arg(&program)
         .output()
         .unwrap();
@@ -52,13 +53,34 @@ fn lines_are_counted_with_a_guard_or_a_pattern() {
     }
 }
 
-/// The latest build of a crate that re-exports distlock. Unlike a build of distlock itself, it always has
-/// the macros.
-fn newest_prelude(libraries: &Path) -> PathBuf {
-    let files = fs::read_dir(libraries).unwrap().map(|entry| entry.unwrap().path());
-    files
-        .filter(|file| file.extension().is_some_and(|extension| extension == "rlib"))
-        .filter(|file| file.to_string_lossy().contains("libpedantic_prelude-"))
-        .max_by_key(|file| file.metadata().unwrap().modified().unwrap())
-        .unwrap()
+/// The latest build of a crate that re-exports distlock, and the folders that may have its dependencies.
+/// Unlike a build of distlock itself, that crate always has the macros.
+///
+/// Cargo does not promise where it puts libraries, so this searches ever wider around the test's program.
+/// Asking cargo would build everything again unless we knew the flags of this run.
+fn prelude_and_library_folders() -> (PathBuf, BTreeSet<PathBuf>) {
+    let this_test = env::current_exe().unwrap();
+    let inside_build = |folder: &&Path| !testkit::repository().starts_with(folder);
+    let found = this_test.ancestors().skip(1).take_while(inside_build).find_map(|folder| {
+        let libraries = libraries_below(folder);
+        let preludes =
+            libraries.iter().filter(|file| file.to_string_lossy().contains("libpedantic_prelude-"));
+        let newest = preludes.max_by_key(|file| file.metadata().unwrap().modified().unwrap())?;
+        let folders = libraries.iter().map(|file| file.parent().unwrap().to_owned());
+        Some((newest.clone(), folders.collect()))
+    });
+    found.expect("cargo has built pedantic-prelude, a dependency of this test")
+}
+
+fn libraries_below(folder: &Path) -> Vec<PathBuf> {
+    let mut libraries = Vec::new();
+    for entry in fs::read_dir(folder).unwrap().map(Result::unwrap) {
+        let path = entry.path();
+        if entry.file_type().unwrap().is_dir() {
+            libraries.extend(libraries_below(&path));
+        } else if path.extension().is_some_and(|it| it == "rlib" || it == DLL_EXTENSION) {
+            libraries.push(path);
+        }
+    }
+    libraries
 }

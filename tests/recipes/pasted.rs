@@ -2,6 +2,7 @@
 //!
 //! rustc gets the libraries that the workspace has built, so a missing Cargo feature goes unnoticed.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::{env, fs};
@@ -45,6 +46,9 @@ fn recipes_compile_with_the_dependencies_that_their_page_names() {
         ),
     ];
 
+    // Cargo may give each library a folder of its own.
+    let folders: BTreeSet<_> = files(&artifacts).filter_map(Path::parent).collect();
+
     for (name, code, dependencies) in crates {
         let folder = tempfile::tempdir().unwrap();
         fs::write(folder.path().join("lib.rs"), code).unwrap();
@@ -55,8 +59,8 @@ fn recipes_compile_with_the_dependencies_that_their_page_names() {
             let dependency = line.split(' ').next().unwrap().replace('-', "_");
             let file = library(&artifacts, &dependency);
             rustc.arg(format!("--extern={dependency}={}", file.display()));
-            rustc.arg(format!("-Ldependency={}", file.parent().unwrap().display()));
         }
+        rustc.args(folders.iter().map(|folder| format!("-Ldependency={}", folder.display())));
         let output = rustc.output().unwrap();
         assert!(output.status.success(), "{name}: {}", String::from_utf8_lossy(&output.stderr));
     }
@@ -74,11 +78,8 @@ fn artifacts() -> Vec<Value> {
     cargo.args(["test", "--no-run", "--workspace", "--all-features", "--test=examples"]);
     cargo.args(["--quiet", "--message-format=json-render-diagnostics"]);
     // Cargo has set these for the test. Build scripts that watch them would run again.
-    for (name, _) in env::vars() {
-        if name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_") {
-            cargo.env_remove(name);
-        }
-    }
+    testkit::remove_variables(&mut cargo, "CARGO_PKG_");
+    testkit::remove_variables(&mut cargo, "CARGO_MANIFEST_");
     let output = cargo.current_dir(repository()).stderr(Stdio::inherit()).output().unwrap();
     assert!(output.status.success(), "{cargo:?} failed");
     serde_json::Deserializer::from_slice(&output.stdout).into_iter().map(Result::unwrap).collect()
@@ -87,10 +88,14 @@ fn artifacts() -> Vec<Value> {
 /// The metadata of the library `name`.
 fn library(artifacts: &[Value], name: &str) -> PathBuf {
     let named = artifacts.iter().filter(|artifact| artifact["target"]["name"] == name);
-    let files = named.filter_map(|artifact| artifact["filenames"].as_array()).flatten();
-    let files = files.map(|file| Path::new(file.as_str().unwrap()));
     let files: Vec<_> =
-        files.filter(|file| file.extension().is_some_and(|it| it == "rmeta")).collect();
+        files(named).filter(|file| file.extension().is_some_and(|it| it == "rmeta")).collect();
     let [file] = files[..] else { panic!("expected one build of {name}: {files:?}") };
     file.to_owned()
+}
+
+/// The files that cargo has built for `artifacts`.
+fn files<'a>(artifacts: impl IntoIterator<Item = &'a Value>) -> impl Iterator<Item = &'a Path> {
+    let files = artifacts.into_iter().filter_map(|artifact| artifact["filenames"].as_array());
+    files.flatten().map(|file| Path::new(file.as_str().unwrap()))
 }
