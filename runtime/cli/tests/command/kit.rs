@@ -60,6 +60,10 @@ impl Place {
     }
 
     fn prepare(&self, command: &mut Command) {
+        // The developer's own settings could lead `distlock`, `psql` or `redis-cli` to another server.
+        for prefix in ["DISTLOCK_", "PG", "REDISCLI_"] {
+            testkit::remove_variables(command, prefix);
+        }
         command.envs(self.variables()).current_dir(self.folder.path()).stdin(Stdio::null());
     }
 

@@ -18,15 +18,17 @@ impl Shared {
     fn with_mode(mode: &str) -> Self {
         let shared = Self(TempDir::new().unwrap());
         let folder = format!("install -d -o {ALICE} -g {GROUP} -m {mode} locks");
-        assert_eq!(shared.as_root(&format!("chmod 755 . && cp '{PROGRAM}' . && {folder}")), "");
+        let said = shared.as_root(&format!("chmod 755 . && cp '{PROGRAM}' . && {folder}"));
+        assert_eq!(said, "", "acting as two users needs root, or sudo without a password");
         shared
     }
 
     /// Runs a script, and returns what it says.
     fn as_root(&self, script: &str) -> String {
         let shell = if geteuid().is_root() { &["sh"][..] } else { &["sudo", "-n", "sh"] };
-        let mut command = Command::new(shell[0]);
-        let output = output(command.args(&shell[1..]).args(["-c", script]).current_dir(&self.0));
+        // Through `env`, so that a missing `sudo` is reported like any other failure.
+        let mut command = Command::new("env");
+        let output = output(command.args(shell).args(["-c", script]).current_dir(&self.0));
         text(&output.stdout) + &text(&output.stderr)
     }
 

@@ -16,9 +16,10 @@ fn documented(beginning: &str) -> &'static str {
 fn pipe_into_psql(server: &PostgresServer, user: &str) -> Output {
     let mut shell = Command::new("sh");
     shell.args(["-c", documented("cat ")]).current_dir(testkit::repository());
+    // Some of these, such as PGHOSTADDR, would lead to another server than that of PGHOST.
+    testkit::remove_variables(&mut shell, "PG");
     shell.env("PGHOST", server.folder()).env("PGPORT", "5432").env("PGUSER", user);
-    // These would lead to another server than that of PGHOST.
-    shell.env_remove("PGHOSTADDR").env_remove("PGSERVICE").output().unwrap()
+    shell.output().unwrap()
 }
 
 fn as_user(name: &str, database: &Database) -> Arc<dyn Backend> {
