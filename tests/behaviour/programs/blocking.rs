@@ -213,7 +213,7 @@ fn a_call_sends_two_commands_and_a_nested_one_none() {
     let log = CommandLog::start(&server);
     let locks = patient(server.url()).build().unwrap().blocking();
     let work = move || {
-        locks.lock(key("k")).run(|_| locks.lock(key("k")).run(|_| ()).unwrap()).unwrap();
+        locks.lock(key("stock")).run(|_| locks.lock(key("stock")).run(|_| ()).unwrap()).unwrap();
         locks
     };
     // The first call connects.
@@ -223,6 +223,7 @@ fn a_call_sends_two_commands_and_a_nested_one_none() {
     thread::spawn(move || (work(), locks)).join().unwrap();
     let commands = log.since(before);
 
-    let sent: Vec<_> = commands.iter().filter(|command| command.contains('k')).collect();
+    // Only those with the key: a connection may still be opening, and has commands of its own.
+    let sent: Vec<_> = commands.iter().filter(|command| command.contains("stock")).collect();
     assert_eq!(sent.len(), 2, "{commands:?}");
 }

@@ -8,9 +8,9 @@
 use std::process::exit;
 
 use distlock::LockClient;
-use redis::Commands;
 use testkit::{Cluster, Orders, Process, RedisServer, eventually, patient, unique_key};
 use tokio::runtime::{Builder, Runtime};
+use tokio::sync::Barrier;
 
 use crate::common::{LONG, LockText, SOON, ms};
 
@@ -26,7 +26,7 @@ const WAYS: &[&str] = &[
 #[test]
 fn child() {
     let Some(orders) = Orders::given() else { return };
-    let client = patient(orders.text("url")).lease(LONG).build().unwrap();
+    let client = patient(orders.text("url")).lease(LONG).wait(LONG).build().unwrap();
     let keys: Vec<_> =
         (0..LOCKS).map(|number| format!("{}:{number}", orders.text("key"))).collect();
     // No worker threads, for two reasons. A worker could send a release that the drop should have sent,
@@ -62,9 +62,19 @@ async fn acquire(client: &LockClient, keys: &[String]) -> Vec<distlock::LockGuar
 
 fn time_out(runtime: &Runtime, client: &LockClient, keys: &[String]) {
     runtime.block_on(async {
-        let calls = keys.iter().map(|key| client.on(key).run(|_| std::future::pending::<()>()));
-        let calls = futures_util::future::join_all(calls);
-        assert!(tokio::time::timeout(ms(300), calls).await.is_err());
+        let all_hold = Barrier::new(keys.len() + 1);
+        let hold = |_| async {
+            all_hold.wait().await;
+            std::future::pending::<()>().await;
+        };
+        let calls = keys.iter().map(|key| client.on(key).run(hold));
+        let mut calls = Box::pin(futures_util::future::try_join_all(calls));
+        // However long connecting takes, the timeout must find locks to release.
+        tokio::select! {
+            _ = all_hold.wait() => {}
+            ended = &mut calls => panic!("a call has ended: {ended:?}"),
+        }
+        assert!(tokio::time::timeout(ms(1), calls).await.is_err());
     });
 }
 
@@ -138,9 +148,7 @@ async fn all_ways(url: &str, servers: &[&RedisServer]) {
 }
 
 fn keys(server: &RedisServer, key: &str) -> usize {
-    let client = redis::Client::open(server.url()).unwrap();
-    let mut connection = client.get_connection_with_timeout(SOON).unwrap();
-    connection.keys::<_, Vec<String>>(format!("{key}:*")).unwrap().len()
+    server.run::<Vec<String>>(&["KEYS", &format!("{key}:*")]).len()
 }
 
 const LOCKS: usize = 12;

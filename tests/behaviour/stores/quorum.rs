@@ -73,20 +73,27 @@ impl Nodes {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_that_is_refused_or_frozen_delays_nobody() {
     let nodes = Nodes::start(3);
-    let client = nodes.client();
-    client.on("warm").run(|_| async {}).await.unwrap();
+    // With a node's timeout at `LONG`, a single wait for that node stops all progress.
+    let client = nodes.builder().response_timeout(4 * LONG).connect_timeout(4 * LONG);
+    let client = client.lease(10 * LONG).wait(LONG).build().unwrap();
     for fault in ["refused", "frozen"] {
+        eventually("the node takes part", LONG, async || {
+            let guard = client.on("warm").acquire().await.unwrap();
+            let takes_part = nodes.0[1].run(&["EXISTS", "warm"]);
+            guard.release().await.unwrap();
+            takes_part
+        })
+        .await;
         match fault {
             "refused" => nodes.0[1].kill(),
             _ => nodes.0[1].pause(),
         }
-        let start = Instant::now();
         for round in 0..100 {
-            let guard = client.on(&format!("{fault} {round}")).acquire().await.unwrap();
-            guard.release().await.unwrap();
+            let key = format!("{fault} {round}");
+            let pair = async { client.on(&key).acquire().await?.release().await };
+            let ended = tokio::time::timeout(LONG / 2, pair).await;
+            ended.unwrap_or_else(|_| panic!("{key} waits for the node")).unwrap();
         }
-        // Waiting for that node once per round would take twice this limit.
-        assert!(start.elapsed() < 50 * NODE_TIMEOUT, "{fault}: {:?}", start.elapsed());
         match fault {
             "refused" => nodes.0[1].restart(Data::Lost),
             _ => nodes.0[1].resume(),

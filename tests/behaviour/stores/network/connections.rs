@@ -68,7 +68,8 @@ async fn contention_goes_on_while_connections_are_killed() {
     let inside = Inside::default();
     let mut tasks = Vec::new();
     for _ in 0..4 {
-        let client = scene.builder().wait(LONG).build().unwrap();
+        // No lease or wait ends in time to hide a call that hangs.
+        let client = scene.patient().lease(LONG).wait(10 * LONG).build().unwrap();
         for _ in 0..2 {
             let (client, key, inside) = (client.clone(), scene.key.clone(), inside.clone());
             tasks.push(tokio::spawn(async move {
@@ -87,9 +88,8 @@ async fn contention_goes_on_while_connections_are_killed() {
         for round in 0.. {
             tokio::time::sleep(ms(60)).await;
             // Wait for progress between cuts: a busy machine may need more than 60 ms to connect.
-            while inside.total() == seen {
-                tokio::time::sleep(ms(5)).await;
-            }
+            eventually("another call gets the lock", LONG / 2, async || inside.total() > seen)
+                .await;
             seen = inside.total();
             if round % 2 == 0 { scene.proxy.cut() } else { scene.proxy.reset() }
         }
@@ -102,7 +102,6 @@ async fn contention_goes_on_while_connections_are_killed() {
     tokio::select! {
         () = all => {}
         () = nemesis => {}
-        () = tokio::time::sleep(LONG) => panic!("somebody hangs"),
     }
 
     assert_eq!((inside.total(), inside.most()), (80, 1));

@@ -5,11 +5,11 @@ use std::time::Duration;
 use distlock::settings::LockClientBuilder;
 use distlock::{LockClient, LockErrorKind};
 use futures_util::future::join_all;
-use testkit::{RedisServer, unique_key};
+use testkit::{RedisServer, eventually, unique_key};
 use tokio::time::Instant;
 
 use super::{Fault, RESPONSE, Scene};
-use crate::common::{Inside, LONG, LockText, SLACK, SOON, calls_wait, literal, ms, queued_at};
+use crate::common::{Inside, LONG, LockText, SLACK, SOON, calls_wait, literal, ms};
 
 /// Whatever the fault is, the call returns in time, and its body does not run.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -128,26 +128,41 @@ async fn tries_side_by_side_in_an_outage_all_tell_of_it() {
 
 /// The client contends for a limited number of keys at a time. Waiters for the other keys must
 /// still learn of the outage.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn waiters_of_very_many_keys_all_learn_of_an_outage() {
-    let scene = Scene::new();
-    // Sequential failed connects, each for 64 keys, would take twice as long as `wait`.
-    let client = scene.warm(scene.builder().connect_timeout(ms(2_000))).await;
-    let (holder, wait) = (scene.direct(), ms(16_000));
+    let (scene, wait) = (Scene::new(), 10 * LONG);
+    let client = scene.warm(scene.patient().connect_timeout(ms(2_000)).wait(wait)).await;
+    let holder = scene.direct();
     let keys: Vec<_> = (0..1000).map(|i| format!("{}:{i}", scene.key)).collect();
-    let held = join_all(keys.iter().map(|key| holder.on(key).wait(LONG).acquire())).await;
+    let held =
+        join_all(keys.iter().map(|key| holder.on(key).lease(wait).wait(LONG).acquire())).await;
     assert!(held.iter().all(Result::is_ok));
-    let calls = keys.iter().map(|key| tokio::spawn(client.on(key).wait(wait).acquire()));
-    let calls: Vec<_> = calls.collect();
-    queued_at(&scene.server, keys.last().unwrap(), 1).await;
+    let calls: Vec<_> = keys.iter().map(|key| tokio::spawn(client.on(key).acquire())).collect();
+    let queues = || scene.server.run::<Vec<String>>(&["KEYS", "distlock:*:queue"]).len();
+    while let seen @ ..1000 = queues() {
+        eventually("another call waits", LONG, async || queues() > seen).await;
+    }
 
     scene.proxy.blackhole();
+    let before = scene.proxy.connections();
     scene.proxy.cut();
+    // If a failed attempt informed only the 64 keys in flight, it would take 16 attempts.
+    eventually("two attempts to connect have failed", LONG, async || {
+        scene.proxy.connections() > before + 2
+    })
+    .await;
+    // End the waits now, however long all this has taken.
+    tokio::time::pause();
+    tokio::time::advance(wait).await;
+    tokio::time::resume();
 
     for call in join_all(calls).await {
         let error = call.unwrap().map(|_| ()).unwrap_err();
         assert_eq!(error.kind(), LockErrorKind::Backend, "{error}");
     }
+    // Otherwise its driver would repeat its releases for the whole lease, after the server has ended.
+    drop(held);
+    holder.shutdown(LONG).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -175,7 +190,7 @@ async fn shutdown_does_not_wait_for_a_call_that_is_still_connecting() {
     scene.proxy.blackhole();
     let client = scene.patient().build().unwrap();
     let call = tokio::spawn(client.on(&scene.key).wait(LONG).acquire());
-    testkit::eventually("it connects", SOON, async || scene.proxy.connections() > 0).await;
+    eventually("it connects", SOON, async || scene.proxy.connections() > 0).await;
 
     client.shutdown(SOON).await.unwrap();
 
