@@ -5,9 +5,9 @@ use std::time::Duration;
 use distlock::{LockClient, LockErrorKind};
 use futures_util::future::join_all;
 use testkit::scripts::{RENEW, call_of};
-use testkit::{Proxy, RedisServer, eventually, patient, unique_key};
+use testkit::{Cluster, RedisServer, eventually, patient, unique_key};
 
-use crate::common::{LONG, LockText, RENEWED, queued_at, renews};
+use crate::common::{LONG, LockText, RENEWED, SOON, queued_at, renews};
 
 async fn run<T: redis::FromRedisValue>(server: &RedisServer, words: &[&str]) -> T {
     let mut command = redis::cmd(words[0]);
@@ -38,11 +38,20 @@ async fn draws(url: &str, key: &str) {
     second.release().await.unwrap();
 }
 
-/// Some providers do not let scripts ask for the time.
+/// Some providers do not let scripts ask for the time. Redis 6.2 has no other way to tell it, so there
+/// only a call that need not wait gets a lock, as the manual says.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn scripts_do_without_the_time_where_it_is_unknown() {
     let server = RedisServer::with_arguments(&["--rename-command", "TIME", ""]);
     let key = unique_key("no-time");
+    if testkit::is_redis_6() {
+        let [first, second] = [(); 2].map(|()| patient(server.url()).wait(SOON).build().unwrap());
+        let guard = first.on(&key).acquire().await.unwrap();
+        let error = second.on(&key).acquire().await.unwrap_err();
+        assert!(format!("{error:#}").contains("Unknown Redis command"), "{error}");
+        guard.release().await.unwrap();
+        return second.on(&key).acquire().await.unwrap().release().await.unwrap();
+    }
     passes_on(&server, &server.url(), &key).await;
     draws(&server.url(), &key).await;
 }
@@ -114,10 +123,7 @@ async fn missing_right_is_named_before_any_body_runs() {
 /// Some providers refuse scripts that use keys without declaring them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn locks_of_several_slots_are_renewed_where_scripts_must_declare_their_keys() {
-    let server = RedisServer::with_arguments(&["--cluster-enabled", "yes"]);
-    let proxy = Proxy::start(server.address());
-    let port = proxy.address().port().to_string();
-    run::<()>(&server, &["CONFIG", "SET", "cluster-announce-port", &port]).await;
+    let (server, proxy) = Cluster::node_behind_proxy(&["--cluster-enabled", "yes"]);
     // List every slot: Redis 6.2 has no `ADDSLOTSRANGE`.
     let slots: Vec<_> = (0..16384).map(|slot| slot.to_string()).collect();
     let words = ["CLUSTER", "ADDSLOTS"].into_iter().chain(slots.iter().map(String::as_str));

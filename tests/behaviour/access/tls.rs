@@ -208,17 +208,20 @@ async fn pem_with_a_byte_order_mark_is_read_whole() {
 async fn nodes_of_a_cluster_are_spoken_to_over_tls() {
     let authority = Authority::new("ours");
     let identity = authority.issue(&["127.0.0.1"]);
-    // By default the cluster bus could get a port in the kernel's ephemeral range.
-    let nodes_port = free_port().to_string();
     let server = TlsServer::start_with(
         &authority,
         &identity,
         "no",
-        &["--cluster-enabled", "yes", "--tls-cluster", "yes", "--cluster-port", &nodes_port],
+        &["--cluster-enabled", "yes", "--tls-cluster", "yes"],
     );
     let mut administrator = server.server.connection().await;
     let mut give = redis::cmd("CLUSTER");
-    give.arg("ADDSLOTSRANGE").arg(0).arg(16_383).exec_async(&mut administrator).await.unwrap();
+    // List every slot: Redis 6.2 has no `ADDSLOTSRANGE`.
+    give.arg("ADDSLOTS")
+        .arg(Vec::from_iter(0..16_384))
+        .exec_async(&mut administrator)
+        .await
+        .unwrap();
     eventually("the cluster is ready", Duration::from_secs(20), async || {
         let mut ask = redis::cmd("CLUSTER");
         let info: String = ask.arg("INFO").query_async(&mut administrator).await.unwrap();

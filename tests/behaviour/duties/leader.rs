@@ -430,11 +430,12 @@ async fn wrong_password_ends_the_leader_with_its_error() {
 /// Reads work, and say that nobody leads.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn store_that_takes_no_writes_counts_as_unreachable() {
-    let server = RedisServer::with_arguments(&["--min-replicas-to-write", "1"]);
+    let (server, (setting, _)) = (RedisServer::start(), testkit::setting_against_writes());
+    server.run::<()>(&["CONFIG", "SET", setting, "1"]);
     let candidate = Candidate::steady(&patient(server.url()).build().unwrap(), "leader");
 
     candidate.finds_no_store().await;
-    server.run::<()>(&["CONFIG", "SET", "min-replicas-to-write", "0"]);
+    server.run::<()>(&["CONFIG", "SET", setting, "0"]);
 
     candidate.leads(None).await;
 }

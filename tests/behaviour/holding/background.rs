@@ -5,6 +5,7 @@ use std::sync::Mutex;
 
 use distlock::settings::{LockClientBuilder, Release};
 use distlock::{HeldLock, LockClient, LockErrorKind, LockRequest};
+use testkit::scripts::{RELEASE, call_of};
 use testkit::{Proxy, RedisServer, Store, eventually, on_every_store, unique_key};
 use tokio::runtime::{Builder, Handle};
 use tokio::time::Instant;
@@ -254,7 +255,7 @@ impl Scene {
     }
 
     fn releases(&self) -> usize {
-        self.count(is_script)
+        self.count(|request| request.starts_with(&call_of(RELEASE)))
     }
 
     fn count(&self, kind: fn(&str) -> bool) -> usize {
@@ -263,15 +264,11 @@ impl Scene {
     }
 }
 
-fn is_script(request: &str) -> bool {
-    request.to_ascii_uppercase().starts_with("EVAL")
-}
-
 #[tokio::test]
 async fn call_returns_before_the_answer_to_its_release() {
     for scene in [Scene::postponing(), Scene::at_once()] {
         scene.warm().await;
-        let gate = scene.proxy.hold_next_reply("EVALSHA");
+        let gate = scene.proxy.hold_next_reply(&call_of(RELEASE));
 
         scene.request().run(|_| async {}).await.unwrap();
 
@@ -285,7 +282,8 @@ async fn call_returns_before_the_answer_to_its_release() {
 #[tokio::test]
 async fn lock_is_released_where_the_client_gets_no_connection_of_its_own() {
     let scene = Scene::postponing();
-    scene.client.on(&scene.key).acquire().await.unwrap().release().await.unwrap();
+    // Not by a lock: if the reply to its release were late, the driver would connect.
+    scene.client.holder(literal(&scene.key)).await.unwrap();
     assert_eq!(scene.proxy.connections(), 1);
     scene.proxy.refuse();
 
@@ -353,7 +351,7 @@ async fn answer_to_a_release_needs_no_task() {
 async fn release_whose_script_the_server_forgot_goes_on() {
     for scene in [Scene::postponing(), Scene::at_once()] {
         scene.warm().await;
-        scene.proxy.answer_next("EVALSHA", "-NOSCRIPT No matching script");
+        scene.proxy.answer_next(&call_of(RELEASE), "-NOSCRIPT No matching script");
 
         scene.request().run(|_| async {}).await.unwrap();
 
@@ -372,9 +370,9 @@ async fn release_whose_script_the_server_forgot_goes_on() {
 async fn unanswered_release_is_repeated() {
     type Fault = fn(&Proxy);
     let faults: [(&str, Fault); 3] = [
-        ("reply lost", |proxy| proxy.drop_next_reply("EVALSHA")),
-        ("reply cut", |proxy| proxy.cut_at_next_reply("EVALSHA")),
-        ("request cut", |proxy| proxy.cut_at_next_request("EVALSHA")),
+        ("reply lost", |proxy| proxy.drop_next_reply(&call_of(RELEASE))),
+        ("reply cut", |proxy| proxy.cut_at_next_reply(&call_of(RELEASE))),
+        ("request cut", |proxy| proxy.cut_at_next_request(&call_of(RELEASE))),
     ];
     for (fault, make) in faults {
         for scene in [Scene::postponing(), Scene::at_once()] {
@@ -413,7 +411,7 @@ async fn lock_is_released_though_its_connections_fell_silent() {
 async fn try_that_overtakes_the_release_waits_for_it() {
     let scene = Scene::at_once();
     scene.warm().await;
-    let gate = scene.proxy.hold_next_request("EVALSHA");
+    let gate = scene.proxy.hold_next_request(&call_of(RELEASE));
     scene.request().run(|_| async {}).await.unwrap();
     gate.reached().await;
     let (client, key) = (scene.client.clone(), scene.key.clone());

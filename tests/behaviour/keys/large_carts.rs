@@ -104,13 +104,15 @@ async fn keys_of_a_dropped_guard_are_released_in_batches() {
     const KEYS: usize = 2_000;
     let server = RedisServer::start();
     let client = patient(server.url()).wait(LONG).connect().await.unwrap();
-    client.on("warm").run(|_| async {}).await.unwrap();
+    client.on("warm").acquire().await.unwrap().release().await.unwrap();
     let guard = items(&client, KEYS).acquire().await.unwrap();
+    // On Redis 6.2, acquires are scripts too.
+    let before = calls_of(&server, "evalsha");
 
     drop(guard);
 
     let left = || server.run::<Vec<String>>(&["KEYS", "item:*"]);
     eventually("all are free", LONG / 2, async || left().is_empty()).await;
-    let scripts = calls_of(&server, "evalsha");
+    let scripts = calls_of(&server, "evalsha") - before;
     assert!(scripts < KEYS / 2, "{scripts}");
 }

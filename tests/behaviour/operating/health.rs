@@ -29,8 +29,9 @@ async fn check_fails_while_redis_refuses_writes_or_renewals() {
     let read = async || locks.holder(LockKey::literal("any")).await.unwrap();
     // Rights that are missing from the start are found while connecting.
     read().await;
+    let (setting, _) = testkit::setting_against_writes();
     for (breaks, mends) in [
-        ("CONFIG SET min-replicas-to-write 1", "CONFIG SET min-replicas-to-write 0"),
+        (&*format!("CONFIG SET {setting} 1"), &*format!("CONFIG SET {setting} 0")),
         ("ACL SETUSER default -pexpire", "ACL SETUSER default +pexpire"),
     ] {
         server.run::<()>(&breaks.split(' ').collect::<Vec<_>>());

@@ -33,7 +33,7 @@ async fn scene() -> Scene {
 async fn client_of(server: &RedisServer) -> LockClient {
     let client = patient(server.url()).lease(LEASE).build().unwrap();
     // A lock that has to be waited for opens the driver's connection, too.
-    let holder = patient(server.url()).build().unwrap();
+    let holder = patient(server.url()).wait(LONG).build().unwrap();
     let guard = holder.on("warm").acquire().await.unwrap();
     let waiter = tokio::spawn(client.on("warm").wait(LONG).acquire());
     queued_at(server, "warm", 1).await;
@@ -45,8 +45,9 @@ async fn client_of(server: &RedisServer) -> LockClient {
 
 fn assert_pair(sent: &[String], key: &str) {
     let [set, release] = sent else { panic!("two commands, not {sent:#?}") };
-    assert!(set.starts_with(&format!("SET {key} ")), "{set}");
-    assert!(set.ends_with(" NX GET PX 12000"), "{set}");
+    assert!(set.starts_with(&format!("{} ", testkit::acquire_of(key))), "{set}");
+    let options = if testkit::is_redis_6() { " 12000" } else { " NX GET PX 12000" };
+    assert!(set.ends_with(options), "{set}");
     assert!(release.starts_with("EVALSHA "), "{release}");
     assert!(release.contains(key), "{release}");
 }

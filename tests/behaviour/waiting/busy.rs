@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use distlock::{LockClient, LockError, LockErrorKind, LockRequest};
 use testkit::scripts::{ISSUE_TOKEN, call_of};
-use testkit::{Proxy, RedisServer, Store, on_every_store, patient, unique_key};
+use testkit::{Proxy, RedisServer, Store, acquire_of, on_every_store, patient, unique_key};
 use tokio::time::sleep;
 
 use crate::common::{ANSWERED, LONG, LockText, calls_wait, connected, literal, ms, poll_once};
@@ -66,8 +66,8 @@ async fn one_of_several_keys_is_busy_if_its_try_was_answered() {
     let (client, holder) = (behind(&proxy).await, patient(server.url()).build().unwrap());
     let _held = holder.on("b").wait(LONG).acquire().await.unwrap();
     // The try passes. The request that begins the wait does not.
-    proxy.hold_next_request("SET b").open();
-    let unanswered = proxy.hold_next_request("SET b");
+    proxy.hold_next_request(&acquire_of("b")).open();
+    let unanswered = proxy.hold_next_request(&acquire_of("b"));
 
     let both = client.lock_all(["a", "b"].map(literal)).wait(ANSWERED);
 
@@ -99,11 +99,12 @@ async fn after_the_queue(
 #[tokio::test]
 async fn wait_that_was_mostly_spent_behind_holders_is_busy() {
     let cart = |client: &LockClient| client.lock_all(["hot", "idle"].map(literal));
+    let acquire_idle = acquire_of("idle");
     let issue_token = call_of(ISSUE_TOKEN);
 
     let errors = tokio::join!(
-        after_the_queue(cart, "SET idle", 6, false),
-        after_the_queue(cart, "SET idle", 6, true),
+        after_the_queue(cart, &acquire_idle, 6, false),
+        after_the_queue(cart, &acquire_idle, 6, true),
         after_the_queue(|client| client.on("hot").fencing(), &issue_token, 6, false),
     );
 
@@ -116,8 +117,9 @@ async fn wait_that_was_mostly_spent_behind_holders_is_busy() {
 #[tokio::test]
 async fn wait_that_was_mostly_spent_on_the_store_is_not_busy() {
     let cart = |client: &LockClient| client.lock_all(["hot", "idle"].map(literal));
+    let acquire_idle = acquire_of("idle");
 
-    let error = after_the_queue(cart, "SET idle", 0, true).await;
+    let error = after_the_queue(cart, &acquire_idle, 0, true).await;
 
     assert_eq!((error.is_busy(), error.key()), (false, Some("idle")), "{error}");
 }

@@ -351,7 +351,7 @@ async fn cut_connection_is_no_outage_while_another_answers() {
     let proxy = Proxy::start(server.address());
     let client = patient(proxy.url()).wait(LONG).connect().await.unwrap();
     proxy.refuse();
-    proxy.cut_at_next_request("SET");
+    proxy.cut_at_next_request(testkit::acquire_command());
 
     assert_kind(runs_unlocked(&client, "k", Duration::ZERO).await, LockErrorKind::Backend);
 }

@@ -65,7 +65,7 @@ pub use self::redis_server::{Data, RedisServer};
 pub use self::sentinel::{SentinelOptions, SentinelSetup};
 pub use self::server_clock::ServerClock;
 pub use self::sharding_proxy::{Keyless, ShardingProxy};
-pub use self::version::{acquire_command, is_redis_6, setting_against_writes};
+pub use self::version::{acquire_command, acquire_of, is_redis_6, setting_against_writes};
 #[cfg(feature = "stores")]
 pub use self::{
     deployment::Deployment,

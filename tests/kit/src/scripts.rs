@@ -8,6 +8,7 @@ macro_rules! text {
     };
 }
 
+pub const ACQUIRE: &str = text!("acquire.lua");
 pub const CONTEND: &str = text!("now.lua" "owner.lua" "contend.lua" "queue.lua");
 pub const ISSUE_TOKEN: &str = text!("issue_token.lua");
 pub const RELEASE: &str =

@@ -3,10 +3,17 @@
 use std::process::Command;
 use std::sync::OnceLock;
 
+use super::scripts::{ACQUIRE, call_of};
+
 /// The command by which the library takes a free lock on the installed server: Redis 7 and Valkey need
 /// no script for it.
 pub fn acquire_command() -> &'static str {
     if is_redis_6() { "EVALSHA" } else { "SET" }
+}
+
+/// The first words of the request by which the library takes the free lock of `key`.
+pub fn acquire_of(key: &str) -> String {
+    if is_redis_6() { format!("{} 1 {key}", call_of(ACQUIRE)) } else { format!("SET {key}") }
 }
 
 /// A setting with which the installed server refuses new locks while its value is 1, and the code of

@@ -51,9 +51,10 @@ async fn server_that_takes_no_writes_is_told_without_a_storm() {
     let scene = Scene::new();
     let client = scene.warm(scene.patient()).await;
     let mut connection = scene.server.connection().await;
+    let (setting, code) = testkit::setting_against_writes();
     let set = |count: u32| {
         let mut command = redis::cmd("CONFIG");
-        command.arg("SET").arg("min-replicas-to-write").arg(count);
+        command.arg("SET").arg(setting).arg(count);
         command
     };
     set(1).exec_async(&mut connection).await.unwrap();
@@ -65,7 +66,7 @@ async fn server_that_takes_no_writes_is_told_without_a_storm() {
 
     assert!(start.elapsed() < ms(1_000) + SLACK, "{:?}", start.elapsed());
     assert_eq!(error.kind(), LockErrorKind::Backend, "{error}");
-    assert!(error.to_string().contains("NOREPLICAS"), "{error}");
+    assert!(error.to_string().contains(code), "{error}");
     let mut sent = log.since(mark);
     sent.retain(|command| !command.starts_with("SCRIPT LOAD"));
     assert!(sent.len() <= 15, "{sent:#?}");

@@ -118,7 +118,7 @@ async fn lease_too_short_for_its_renewal_does_not_cost_the_others_their_connecti
 async fn short_lease_is_renewed_while_the_answer_for_a_long_one_is_outstanding() {
     let scene = Scene::new();
     let client = scene.warm(scene.builder().response_timeout(ms(10_000))).await;
-    let answer = scene.proxy.hold_next_reply("EVALSHA");
+    let answer = scene.proxy.hold_next_reply(&scripts::call_of(scripts::RENEW));
     let _long = client.on("long").lease(ms(9_000)).acquire().await.unwrap();
     answer.reached().await;
 

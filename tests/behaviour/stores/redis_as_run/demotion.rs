@@ -6,7 +6,7 @@ use distlock::LockClient;
 use distlock::settings::LockClientBuilder;
 use testkit::{Proxy, RedisServer, eventually, free_port, patient, unique_key};
 
-use crate::common::{LONG, LockText, literal, ms};
+use crate::common::{LONG, LockText, literal, ms, renews};
 
 /// A renewal is due after a third of this, which leaves seconds to connect again.
 const LEASE: u64 = 9_000;
@@ -89,16 +89,24 @@ async fn hold_leaves_a_former_master_that_remembers_another_holder() {
     scene.hold_outlasts(patient(scene.name.url()), demote).await;
 }
 
-/// It was cut off from the others, so nobody could make it a replica.
+/// It was cut off from the others, so nobody could make it a replica. Redis 6.2 lets scripts write in
+/// spite of that, as the manual says, so there the hold is still renewed at the former master.
 #[tokio::test]
-async fn hold_leaves_a_former_master_that_has_lost_its_followers() {
+async fn hold_leaves_a_former_master_that_has_lost_its_followers_except_on_redis_6() {
     let scene = Scene::new(&[]);
     let builder = patient(scene.name.url()).response_timeout(ms(1_000));
     let demote = |_: &str| {
         scene.name.lead_to(scene.new.address());
         scene.former.run::<()>(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
     };
-    scene.hold_outlasts(builder, demote).await;
+    if !testkit::is_redis_6() {
+        return scene.hold_outlasts(builder, demote).await;
+    }
+    let locks = builder.wait(LONG).connect().await.unwrap();
+    let guard = locks.on("stock").lease(ms(LEASE)).acquire().await.unwrap();
+    demote("stock");
+    renews(&locks, 1).await;
+    assert!(!guard.is_lost() && !scene.new.run::<bool>(&["EXISTS", "stock"]));
 }
 
 #[tokio::test]
@@ -119,7 +127,7 @@ async fn hold_leaves_a_former_master_whose_disk_has_failed() {
 async fn former_master_that_still_takes_writes_grants_nothing() {
     let mut forms = vec!["redis://", "redisson+redis://"];
     // Redis 6.2 cannot tell whether another user than `default` may read its settings.
-    if testkit::acquire_command() == "SET" {
+    if !testkit::is_redis_6() {
         forms.push("redis://app:sesame@");
     }
     for (form, is_fenced) in forms.into_iter().flat_map(|form| [(form, false), (form, true)]) {

@@ -96,9 +96,14 @@ async fn full_server_keeps_what_is_held() {
     let client = builder(&server).build().unwrap();
     let fault = async {
         run(&server, &["CONFIG", "SET", "maxmemory", "1"]).await;
-        let error = client.on("other").wait(ANSWERED).acquire().await.unwrap_err();
-        assert_eq!(error.kind(), LockErrorKind::Backend, "{error}");
-        assert!(error.to_string().contains("OOM"), "{error}");
+        // With fencing, the acquire is a transaction.
+        let request = client.on("other").wait(ANSWERED);
+        let fenced = client.on("fenced").wait(ANSWERED).fencing();
+        let (plain, fenced) = tokio::join!(request.acquire(), fenced.acquire());
+        for error in [plain.unwrap_err(), fenced.unwrap_err()] {
+            assert_eq!(error.kind(), LockErrorKind::Backend, "{error}");
+            assert!(error.to_string().contains("OOM"), "{error}");
+        }
     };
 
     body_with(&client, "full", (ms(3_000), ms(2_500)), fault).await.unwrap();

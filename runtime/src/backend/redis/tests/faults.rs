@@ -178,19 +178,23 @@ fn closed_port() -> String {
 
 #[tokio::test]
 async fn refused_writes_are_unavailable_and_leave_the_channel_open() {
+    let (setting, _) = testkit::setting_against_writes();
     for way in WAYS {
         let server = RedisServer::start();
         let channel = server.backend().open().await.unwrap();
         let ours = way.lock();
         way.hold(&*channel, &ours).await;
-        server.run::<()>(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
+        server.run::<()>(&["CONFIG", "SET", setting, "1"]);
         let acquired = channel.acquire(&lock("other", &ours.owner), LEASE).await;
         assert_eq!(kind_of(acquired), StoreErrorKind::Unavailable);
-        let renewal = Renewal::new(ours.clone(), LEASE);
-        assert_eq!(kind_of(channel.renew(&[renewal]).await), StoreErrorKind::Unavailable);
-        assert_eq!(kind_of(channel.release(&ours, CLAIM).await), StoreErrorKind::Unavailable);
+        // The setting for Redis 6.2 refuses only new locks: see the next test.
+        if !testkit::is_redis_6() {
+            let renewal = Renewal::new(ours.clone(), LEASE);
+            assert_eq!(kind_of(channel.renew(&[renewal]).await), StoreErrorKind::Unavailable);
+            assert_eq!(kind_of(channel.release(&ours, CLAIM).await), StoreErrorKind::Unavailable);
+        }
         assert!(channel.is_open());
-        server.run::<()>(&["CONFIG", "SET", "min-replicas-to-write", "0"]);
+        server.run::<()>(&["CONFIG", "SET", setting, "0"]);
         assert_eq!(channel.release(&ours, CLAIM).await.unwrap(), Released::Freed);
     }
 }

@@ -70,11 +70,18 @@ fn transactions_and_a_full_memory_are_alike() {
             if is_full { "1" } else { "0" },
         ]);
         pair.simulated.set_full(is_full);
-        let commands = ["MULTI", "SET a 1", "HLEN a", "INCR a", "EXEC", "HSET b x 1", "DEL b"];
+        // The second command fails. A full server gets one that needs memory, as all those in the library's
+        // transaction do: only older servers refuse to queue the others.
+        let failing = if is_full { "XADD a NOMKSTREAM MAXLEN 0 5-3 x x" } else { "HLEN a" };
+        let commands = ["MULTI", "SET a 1", failing, "INCR a", "EXEC", "HSET b x 1", "DEL b"];
         let commands = commands.map(|command| command.split(' ').map(str::to_owned).collect());
         pair.compare_all(commands.into(), "a transaction");
         for first in ["GET", "DEL"] {
-            let script = format!("redis.call('{first}', 'none') return redis.pcall('INCR', 'a')");
+            // Redis 6.2 puts the script's position before the error's code.
+            let script = format!(
+                "redis.call('{first}', 'none') local reply = redis.pcall('INCR', 'a') \
+                 return type(reply) == 'table' and reply.err:match('OOM') or reply"
+            );
             pair.compare(&["EVAL", &script, "0"], &script);
         }
     }
