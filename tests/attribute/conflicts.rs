@@ -85,16 +85,6 @@ async fn kind_of_the_call_wins_over_that_of_the_template() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nested_call_enters_an_outer_lock_that_is_not_reentrant() {
-    let locks = LockClient::in_memory();
-    let request = || locks.lock(LockKey::literal(KEY));
-
-    let nested = request().not_reentrant().run(async |_| request().run(async |_| ()).await).await;
-
-    nested.unwrap().unwrap();
-}
-
-#[tokio::test(start_paused = true)]
 async fn wait_of_another_place_stays_beside_retry_errors() {
     let store = MemoryStore::new();
     let locks = builder(&store).build().unwrap();

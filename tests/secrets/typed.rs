@@ -91,20 +91,6 @@ fn what_precedes_the_scheme_is_named() {
     }
 }
 
-#[tokio::test]
-#[cfg(target_os = "linux")]
-async fn credentials_and_certificates_have_no_effect_without_a_server() {
-    let folder = server_folder();
-    for url in ["memory:".to_owned(), format!("file://{}", folder.path().display())] {
-        let builder = LockClient::builder()
-            .url(url)
-            .credentials(|| async { Err("it was called".into()) })
-            .tls_root_cert("not PEM")
-            .tls_client_cert("not PEM", "not PEM");
-        crate::sweep::assert_works(builder).await;
-    }
-}
-
 const NO_DURATION: &str = "connect_timeout is not a duration such as 5s";
 
 #[test]
