@@ -118,7 +118,9 @@ fn pauses(
 fn pause_grows_to_ten_seconds_only_while_the_store_answers_that_nothing_is_left() {
     let (lock, hour) = (Lock::new("k".into(), "test/1".into()), Duration::from_secs(3_600));
     let (mut releases, mut now) = (Releases::new(), Timestamp::ZERO);
-    releases.add(Release::new(lock, SettledBy::Time, now + hour));
+    releases.add(
+        Release::of_cleanup(lock, hour, Cleanup::Uncertain { until: now + hour }, now).unwrap(),
+    );
     let (silence, gone) = (Err(StoreError::unavailable("cut")), Ok(Released::Gone));
 
     assert_eq!(pauses(&mut releases, &mut now, 20, &silence)[16..], [1; 4]);
@@ -173,4 +175,90 @@ fn nothing_is_left_only_by_an_answer_of_the_store_that_is_reached_now() {
     }
 
     assert_eq!(is_quiet, [false, true, false, true]);
+}
+
+fn lock() -> Lock {
+    Lock::new("k".into(), "test/1".into())
+}
+
+/// When `release` is sent from `now` on, if the store always gives this `reply`.
+fn sends(
+    release: Release<()>,
+    mut now: Timestamp,
+    reply: &StoreResult<Released>,
+) -> Vec<Timestamp> {
+    let (mut releases, mut times) = (Releases::new(), Vec::new());
+    releases.add(release);
+    while let Some(id) = sent(&mut releases, now) {
+        times.push(now);
+        releases.answered(id, reply, now, Chance::fixed(0.0));
+        now = now.max(releases.next_due());
+    }
+    times
+}
+
+/// The releases at `now` of a contender and of a hold, after a request that may take effect until `END`.
+fn after_a_doubt(now: Timestamp) -> [Release<()>; 2] {
+    let mut granted = Granted::new(now, LEASE);
+    granted.uncertain_until = END;
+    let contender = Release::of_cleanup(lock(), LEASE, Cleanup::Uncertain { until: END }, now);
+    [contender.unwrap(), Release::of_grant(lock(), granted, now)]
+}
+
+/// Times before, at and after `END`.
+fn around_the_end() -> impl Iterator<Item = Timestamp> {
+    (0..=20).map(|tenths| Timestamp::ZERO + LEASE * tenths / 10)
+}
+
+#[test]
+fn unanswered_release_is_retried_for_a_whole_lease_however_old_a_doubt_is() {
+    for now in around_the_end() {
+        for release in after_a_doubt(now) {
+            let times = sends(release, now, &Err(StoreError::unavailable("cut")));
+
+            assert_eq!(times.last(), Some(&(now + LEASE)), "released at {now:?}");
+        }
+    }
+}
+
+#[test]
+fn answered_release_is_repeated_until_the_doubt_has_expired_and_no_longer() {
+    for reply in [Released::Freed, Released::Gone, Released::Taken].map(Ok) {
+        for now in around_the_end() {
+            for release in after_a_doubt(now) {
+                let times = sends(release, now, &reply);
+
+                let without_doubt = times.iter().filter(|time| **time >= END).count();
+                assert_eq!(without_doubt, 1, "{reply:?} at {times:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn reply_to_the_caller_settles_nothing_that_was_in_doubt_when_the_caller_sent_it() {
+    let [release, _] = after_a_doubt(Timestamp::ZERO);
+    let mut releases = Releases::new();
+    let id = releases.add_sent(release, Timestamp::ZERO);
+    assert_eq!(sent(&mut releases, END), Some(id));
+
+    releases.answered_directly(id, &Ok(Released::Gone), END);
+
+    assert!(releases.owes("test/1"));
+}
+
+#[test]
+fn after_a_silent_channel_only_a_release_that_finds_the_lock_is_settled() {
+    let mut releases = Releases::new();
+    releases.add(Release::of_unanswered(lock(), LEASE, Some(()), Timestamp::ZERO));
+    let id = sent(&mut releases, Timestamp::ZERO).unwrap();
+    let silence = Err(StoreError::unavailable("cut"));
+
+    let replies = [silence, Ok(Released::Gone), Ok(Released::Taken), Ok(Released::Freed)];
+    let owed = replies.map(|reply| {
+        releases.answered(id, &reply, Timestamp::ZERO, Chance::fixed(0.0));
+        releases.owes("test/1")
+    });
+
+    assert_eq!(owed, [true, true, true, false]);
 }
