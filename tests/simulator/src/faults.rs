@@ -150,6 +150,17 @@ impl Faults {
         begin_outage(sim, process, self.begin(sim, Fault::Outage, process));
     }
 
+    /// Makes the next requests on the connections of `process` late, whatever the plan says. Returns when
+    /// they arrive.
+    pub(crate) fn strike_with_delay(&self, sim: &Simulation, process: usize) -> Duration {
+        let end = self.begin(sim, Fault::Delay, process) + LONGEST;
+        self.last_until(end);
+        for id in sim.network.connections_of(process) {
+            sim.network.delay(id, Direction::ToStore, end);
+        }
+        end
+    }
+
     pub(crate) fn may_strike(&self, sim: &Simulation, id: ConnectionId, direction: Direction) {
         let Simulation { plan, dice, network, tasks, .. } = sim;
         let is_spent = self.is_over.get() || self.count() >= plan.most_faults;

@@ -39,7 +39,8 @@ pub enum Rule {
     /// `max_hold`.
     Expiry,
     /// No lock has room for long while somebody waits for it. Without a fault, readers do not refuse a
-    /// reader, and no try is refused for a lock that its own process has released.
+    /// reader, and no try is refused for a lock that its own process has released. No call waits for the
+    /// lock that a late acquire of its own process has taken.
     Idle,
     /// No more owners hold a lock, and no more bodies run under it, than the strictest of them allows.
     /// Nested siblings run one at a time.

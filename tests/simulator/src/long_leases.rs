@@ -13,6 +13,7 @@ use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 use crate::judge::Rule;
+use crate::network::Direction;
 use crate::plan::{Feature, ms};
 use crate::tasks::Thread;
 use crate::users::living;
@@ -52,12 +53,7 @@ impl LongHolds {
         sleep_until_after_faults(ms(1_000) + sim.dice.up_to(ms(8_000))).await;
         for process in living() {
             let Some(guard) = self.0.borrow_mut().remove(&process) else { continue };
-            let (done, is_done) = oneshot::channel::<()>();
-            sim.tasks.spawn(Some(Thread::callers(process)), async move {
-                unlock_and_expect_notice(process, guard).await;
-                drop(done);
-            });
-            is_done.await.expect_err("the task sends nothing");
+            run_in(process, unlock_and_expect_notice(process, guard)).await;
         }
         // The guard of a dead process must not release its lock.
         self.0.take().into_values().for_each(|guard| sim.guards_of_dead.borrow_mut().push(guard));
@@ -76,6 +72,45 @@ async fn unlock_and_expect_notice(process: usize, guard: LockGuard) {
     });
 }
 
+/// Lets an acquire reach the store long after its call has ended, when its release is repeated only
+/// rarely. Checks that the next call of that process gets the key without waiting for that release.
+pub(crate) async fn expect_no_wait_for_own_late_acquire() {
+    let sim = sim();
+    let lease = sim.plan.long_lease().filter(|_| !sim.plan.has(Feature::Shutdown));
+    let (Some(lease), Some(process)) = (lease, living().next()) else { return };
+    sleep_until_after_faults(ms(1_000)).await;
+    run_in(process, async move {
+        let (sim, key) = (crate::world::sim(), LockKey::literal("late"));
+        let request = || sim.client(process).lock(key.clone()).lease(lease);
+        // This opens the connection on which the next acquire gets stuck.
+        let Ok(()) = request().wait(ms(30_000)).run(async |_| ()).await else { return };
+        sleep(ms(1_000)).await;
+        let arrival = sim.faults.strike_with_delay(&sim, process);
+        // The call is dropped. Its release is lost, instead of following the acquire.
+        let cut_off = async {
+            sleep(ms(1)).await;
+            for id in sim.network.connections_of(process) {
+                sim.network.break_lane(id, Direction::ToStore);
+            }
+        };
+        tokio::select! {
+            biased;
+            _ = request().acquire() => {}
+            () = cut_off => {}
+        }
+        sleep(arrival.saturating_sub(sim.now()) + sim.plan.grace()).await;
+        // On a new connection, since the callers' own has died silently.
+        drop(sim.client(process).holder(key.clone()).await);
+
+        let wait = sim.dice.pick(&[Duration::ZERO, sim.plan.grace()]);
+        let outcome = request().wait(wait).run(async |_| ()).await;
+        sim.require(outcome.is_ok(), Rule::Idle, || {
+            format!("p{process} is kept waiting by its own late acquire: {outcome:?}")
+        });
+    })
+    .await;
+}
+
 /// Checks that the releases which the faults have left are repeated only every 5 to 10 s.
 pub(crate) async fn expect_rare_releases() {
     let sim = sim();
@@ -92,6 +127,16 @@ pub(crate) async fn expect_rare_releases() {
         // The last retry, at the end of the lease, comes on top.
         sim.require(count <= 60 / 5 + 2, Rule::Requests, text);
     }
+}
+
+/// Runs `work` on the callers' thread of `process`, and waits for its end.
+async fn run_in(process: usize, work: impl Future<Output = ()> + 'static) {
+    let (done, is_done) = oneshot::channel::<()>();
+    sim().tasks.spawn(Some(Thread::callers(process)), async move {
+        work.await;
+        drop(done);
+    });
+    is_done.await.expect_err("the task sends nothing");
 }
 
 async fn sleep_until_after_faults(margin: Duration) {

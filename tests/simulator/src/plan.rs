@@ -219,8 +219,8 @@ impl Dice {
     }
 }
 
-/// One seed in ten has a long lease. The seed's number decides that, so that the quick tests, whose seeds
-/// are below 50, never have to play an hour.
+/// One seed in ten has a long lease. The seed's number decides that, so that the quick tests never have
+/// to play an hour.
 fn long_lease(seed: u64) -> Option<Duration> {
     (seed % 10 == 3).then_some(if seed % 100 == 53 { HOUR } else { TEN_MINUTES })
 }

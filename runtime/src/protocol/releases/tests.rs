@@ -262,3 +262,31 @@ fn after_a_silent_channel_only_a_release_that_finds_the_lock_is_settled() {
 
     assert_eq!(owed, [true, true, true, false]);
 }
+
+#[test]
+fn release_that_found_nothing_is_sent_immediately_when_its_owner_turns_up() {
+    let (mut releases, now) = (uncertain(), Timestamp::ZERO);
+    let id = sent(&mut releases, now).unwrap();
+    releases.answered(id, &Ok(Released::Gone), now, Chance::fixed(0.0));
+    releases.note_holder("test/2");
+    assert_eq!(sent(&mut releases, now), None);
+
+    releases.note_holder("test/1");
+
+    assert!(!releases.is_quiet());
+    assert_eq!(sent(&mut releases, now), Some(id));
+}
+
+#[test]
+fn owner_that_turns_up_hurries_no_release_that_is_in_flight_or_must_wait() {
+    let (mut releases, later) = (uncertain(), Timestamp::ZERO + LEASE / 2);
+    let id = sent(&mut releases, Timestamp::ZERO).unwrap();
+    releases.answered(id, &Ok(Released::Gone), Timestamp::ZERO, Chance::fixed(0.0));
+    assert_eq!(sent(&mut releases, later), Some(id));
+    let of_lost_hold = Release::of_grant(lock(), Granted::new(Timestamp::ZERO, LEASE), later);
+    releases.add_later(of_lost_hold, END);
+
+    releases.note_holder("test/1");
+
+    assert_eq!(releases.next_due(), END);
+}
