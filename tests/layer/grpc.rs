@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use distlock::layer::{FinishLayer, Hold, LockLayer, LockService};
 use distlock::{HeldLock, LockClient, LockError, LockKey, distributed_lock};
-use testkit::{Store, unique_key};
+use testkit::{Store, unique_key, woken_within};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio_stream::wrappers::TcpListenerStream;
@@ -174,7 +174,7 @@ async fn lock_lost_in_mid_call_is_aborted_with_an_unknown_outcome() {
 
     store.remove(&format!("{prefix}:north")).await;
 
-    let status = tokio::time::timeout(SOON, asked).await.unwrap().unwrap().unwrap_err();
+    let status = woken_within(SOON, asked).await.unwrap().unwrap().unwrap_err();
     assert_eq!(status.code(), Code::Aborted);
     assert_eq!(reason(&status), "LOST");
     assert!(status.message().contains("is unknown"), "{status:?}");

@@ -12,7 +12,7 @@ use distlock::settings::OnLost;
 use futures_util::stream;
 use http::HeaderMap;
 use http_body_util::BodyExt;
-use testkit::{Store, unique_key};
+use testkit::{Store, unique_key, woken_within};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::client::Grpc;
@@ -59,6 +59,11 @@ fn lock(locks: &LockClient, key: &str) -> LockLayer {
     LockLayer::new(locks, key.to_owned()).hold(Hold::UntilBodyEnd)
 }
 
+/// The status with which a stream ends.
+async fn status(replies: &mut Streaming<Item>) -> Status {
+    woken_within(LONG, replies.message()).await.expect("the stream ends").unwrap_err()
+}
+
 #[track_caller]
 fn assert_interrupted(status: &Status, code: Code, expected: &str) {
     assert_eq!(status.code(), code, "{status:?}");
@@ -75,7 +80,7 @@ async fn lost_lock_ends_a_stream_with_aborted() {
 
     store.remove(&key).await;
 
-    assert_interrupted(&replies.message().await.unwrap_err(), Code::Aborted, "LOST");
+    assert_interrupted(&status(&mut replies).await, Code::Aborted, "LOST");
 }
 
 #[tokio::test]
@@ -88,7 +93,7 @@ async fn strict_replaces_the_status_of_a_stream_that_ended_without_its_lock() {
     store.remove(&key).await;
     drop(rows);
 
-    assert_interrupted(&replies.message().await.unwrap_err(), Code::Aborted, "LOST_COMPLETED");
+    assert_interrupted(&status(&mut replies).await, Code::Aborted, "LOST_COMPLETED");
 }
 
 #[tokio::test]
@@ -99,7 +104,7 @@ async fn shutdown_ends_a_stream_with_unavailable() {
 
     tokio::spawn(async move { locks.shutdown(Duration::ZERO).await });
 
-    assert_interrupted(&replies.message().await.unwrap_err(), Code::Unavailable, "SHUT_DOWN");
+    assert_interrupted(&status(&mut replies).await, Code::Unavailable, "SHUT_DOWN");
 }
 
 #[tokio::test]
@@ -123,10 +128,11 @@ async fn interrupted_stream_fails_the_upload_that_a_task_reads() {
         let (rows, mut replies) = import(address).await.unwrap();
 
         tokio::spawn(async move { locks.shutdown(Duration::ZERO).await });
-        assert_eq!(replies.message().await.unwrap_err().code(), Code::Unavailable);
+        assert_eq!(status(&mut replies).await.code(), Code::Unavailable);
         drop(rows);
 
-        assert!(reader.recv().await.unwrap().await.unwrap().is_err());
+        let upload = woken_within(LONG, reader.recv().await.unwrap()).await.expect("it ends");
+        assert!(upload.unwrap().is_err());
     }
 }
 
@@ -138,7 +144,8 @@ async fn trailers(lock: LockLayer, [asked, answered]: [&'static str; 2]) -> Opti
     };
     let app: Router = Router::new().route("/", post(endless).route_layer(lock.max_hold(LONG)));
     let response = app.oneshot(with_header(kit::post("/"), "content-type", asked)).await.unwrap();
-    Some(response.into_body().collect().await.ok()?.trailers().unwrap().clone())
+    let body = woken_within(2 * LONG, response.into_body().collect()).await.expect("it ends");
+    Some(body.ok()?.trailers().unwrap().clone())
 }
 
 const GRPC: &str = "application/grpc";

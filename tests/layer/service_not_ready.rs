@@ -9,7 +9,7 @@ use bytes::Bytes;
 use distlock::layer::{FinishLayer, LockLayer};
 use http::{Request, Response};
 use http_body_util::Empty;
-use testkit::{on_basic_stores, unique_key};
+use testkit::{on_basic_stores, unique_key, woken_within};
 use tower::limit::ConcurrencyLimitLayer;
 use tower::{Layer, Service, ServiceBuilder, ServiceExt};
 
@@ -100,7 +100,7 @@ on_basic_stores! {
 
         assert_eq!(store.owner_of(&key).await, None);
         // A service that is ready but never called does not block others.
-        let called = tokio::time::timeout(SOON, second.call(request(1))).await;
+        let called = woken_within(SOON, second.call(request(1))).await;
         called.unwrap().unwrap();
         drop(first);
         let _held = hold(&store.client(), &key).await;

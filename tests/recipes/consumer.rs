@@ -10,10 +10,10 @@ use redis::aio::MultiplexedConnection;
 use redis::{AsyncCommands, Value};
 use rustix::fs::{FlockOperation, flock};
 use rustix::process::{Pid, Signal, kill_process};
-use testkit::{Data, Orders, Process, RedisServer, patient};
+use testkit::{Data, Orders, Process, RedisServer, patient, woken_within};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::Notify;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use crate::instance::{LONG, default_connection, redis_connection, until};
 use crate::printed::consumer::{Fields, Outcome, consume};
@@ -157,7 +157,8 @@ async fn max_hold_ends_a_batch_whose_work_hangs() {
         Ok(())
     };
 
-    let stop = async { timeout(Duration::from_secs(60), has_worked.notified()).await.unwrap() };
+    let stop =
+        async { woken_within(Duration::from_secs(60), has_worked.notified()).await.unwrap() };
     locks.serve(stop, LONG, |closing| consume(&locks, redis, LONG, work, closing)).await.unwrap();
 
     assert_eq!(pending(&server), 1);

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use distlock::testing::MemoryStore;
 use distlock::{LockClient, LockKey, lock_key};
-use tokio::time::{sleep, timeout};
+use testkit::woken_within;
+use tokio::time::sleep;
 
 #[tokio::test(start_paused = true)]
 async fn stats_say_what_is_so_now_and_what_was() {
@@ -33,7 +34,7 @@ async fn stats_say_what_is_so_now_and_what_was() {
     // The waiter gives up, `first` is lost, and `second` is released.
     waiter.abort();
     store.remove("stock:1");
-    timeout(Duration::from_secs(60), first.lost()).await.unwrap();
+    woken_within(Duration::from_secs(60), first.lost()).await.unwrap();
     drop((first, second));
     locks.lock(LockKey::literal(String::from("made"))).run(|_| async {}).await.unwrap();
 

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use distlock::settings::Credentials;
 use distlock::{LockClient, LockErrorKind, LockKey};
 use futures_util::future::join_all;
-use testkit::{Proxy, RedisServer, eventually, free_port, patient, unique_key};
+use testkit::{Proxy, RedisServer, eventually, free_port, patient, unique_key, woken_within};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
@@ -219,5 +219,5 @@ async fn holder_that_never_renewed_learns_at_once_that_another_one_has_its_lock(
     run(&server, &["CLIENT", "KILL", "TYPE", "normal"]).await;
 
     // The first regular renewal would only come after a third of the lease.
-    assert!(timeout(SOON + SLACK, guard.lost()).await.is_ok(), "it was not told");
+    assert!(woken_within(SOON + SLACK, guard.lost()).await.is_ok(), "it was not told");
 }

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use distlock::LockErrorKind;
-use testkit::{Proxy, StoreServer, patient};
+use testkit::{Proxy, StoreServer, patient, woken_within};
 use tokio::time::timeout;
 
 use crate::common::{LONG, LockText, ms};
@@ -15,7 +15,7 @@ async fn migration_is_retried_within_wait(store: &str) {
     proxy.refuse();
 
     let start = Instant::now();
-    let error = timeout(LONG, client(ms(300)).migrate()).await.unwrap().unwrap_err();
+    let error = woken_within(LONG, client(ms(300)).migrate()).await.unwrap().unwrap_err();
     assert_eq!(error.kind(), LockErrorKind::Backend, "{error}");
     assert!(start.elapsed() >= ms(300), "{error}");
 

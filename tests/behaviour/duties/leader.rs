@@ -11,6 +11,7 @@ use distlock::testing::MemoryStore;
 use distlock::{FencingToken, LockClient, LockError, LockErrorKind, LockKey, lock_template};
 use testkit::{
     Proxy, RedisServer, Store, StoreServer, eventually, on_every_store, patient, unique_key,
+    woken_within,
 };
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinHandle;
@@ -50,7 +51,7 @@ impl Candidate {
         let mut watch = self.watch.clone();
         let mut state = watch.state();
         while !wanted(&state) {
-            let changed = timeout(LONG, watch.changed()).await;
+            let changed = woken_within(LONG, watch.changed()).await;
             state = changed.ok().flatten().unwrap_or_else(|| panic!("it stays at: {state}"));
         }
         state
@@ -74,7 +75,7 @@ impl Candidate {
     }
 
     async fn ends(self) -> Result<(), LockError> {
-        let outcome = timeout(LONG, self.running).await.expect("it ends").unwrap();
+        let outcome = woken_within(LONG, self.running).await.expect("it ends").unwrap();
         assert_eq!(self.watch.state(), LeaderState::Stopped);
         outcome
     }
@@ -97,13 +98,13 @@ async fn successor_leads_once_the_work_has_ended_at_shutdown(store: Store) {
         }
     });
     let first_term = first.leads(None).await;
-    timeout(LONG, has_begun.notified()).await.expect("the work begins");
+    woken_within(LONG, has_begun.notified()).await.expect("the work begins");
     let second = Candidate::steady(&b, &key);
     second.follows("a").await;
     queued(&store, &key, 1).await;
 
     let shutdown = tokio::spawn(async move { a.shutdown(LONG).await });
-    timeout(LONG, is_told.notified()).await.expect("the work is told");
+    woken_within(LONG, is_told.notified()).await.expect("the work is told");
     assert!(store.owner_of(&key).await.unwrap().starts_with("a/"), "it leads while it works");
     let ended_at = Instant::now();
     may_end.notify_one();
@@ -237,7 +238,7 @@ async fn tasks_of_failed_work_are_told_to_stop_and_then_a_standby_leads() {
         let term = failing.leads(None).await;
         let standby = Candidate::steady(&b, "leader");
 
-        assert_eq!(timeout(LONG, told.recv()).await, Ok(Some(true)), "the task is told");
+        assert_eq!(woken_within(LONG, told.recv()).await, Ok(Some(true)), "the task is told");
         assert_eq!(told.recv().await, Some(true), "the task keeps the lock");
         sleep(ms(1_000)).await;
 

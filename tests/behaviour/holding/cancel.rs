@@ -15,7 +15,7 @@ use distlock::{LockClient, LockErrorKind, LockGuard};
 use redis::AsyncCommands;
 use testkit::{
     CommandLog, Proxy, RedisServer, Store, acquire_command, eventually, on_every_store, patient,
-    unique_key,
+    unique_key, woken_within,
 };
 use tokio::sync::{Notify, OnceCell};
 use tokio::time::Instant;
@@ -174,7 +174,7 @@ async fn dropped_after<F: Future>(polls: usize, moment: Moment, future: F) -> bo
         if poll == polls && moment == Moment::AfterPoll {
             break;
         }
-        tokio::time::timeout(SOON, alarm.0.notified()).await.expect("woken at last");
+        woken_within(SOON, alarm.0.notified()).await.expect("woken at last");
     }
     false
 }

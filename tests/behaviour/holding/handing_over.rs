@@ -10,7 +10,7 @@ use distlock::tasks::{DetachedLock, LockScope};
 use distlock::{LockClient, LockErrorKind};
 use testkit::{
     Proxy, RedisServer, Store, acquire_command, eventually, on_every_store, patient, scripts,
-    unique_key,
+    unique_key, woken_within,
 };
 
 use crate::common::{LONG, LockText, SOON, begun, freed, literal, ms, queued, unpolled};
@@ -112,7 +112,7 @@ async fn third_waiter_is_woken(store: Store, first: LockOptions) {
     guard.detach(ms(3_000)).await.unwrap();
     waiters.iter().for_each(|waiter| waiter.abort());
 
-    drop(tokio::time::timeout(LONG / 3, last).await.expect("it is not woken").unwrap().unwrap());
+    drop(woken_within(LONG / 3, last).await.expect("it is not woken").unwrap().unwrap());
 }
 
 async fn guard_goes_back_into_the_text_that_it_came_from(store: Store) {
@@ -358,7 +358,7 @@ async fn lock_taken_from_its_holder_goes_to_the_next_in_line(store: Store) {
     assert!(unlocked.may_run_for() < LONG, "{unlocked:?}");
     let guard = waiter.await.unwrap().unwrap();
     // The holder must be notified: its next renewal is only due after 20 seconds.
-    let stopped = tokio::time::timeout(SOON, stuck).await.expect("it was told");
+    let stopped = woken_within(SOON, stuck).await.expect("it was told");
     assert_eq!(stopped.unwrap().unwrap_err().kind(), LOST);
     guard.check().unwrap();
     guard.release().await.unwrap();

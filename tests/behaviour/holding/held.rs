@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use distlock::testing::MemoryStore;
 use distlock::{HeldLock, LockClient, LockErrorKind};
-use testkit::{Store, eventually, on_every_store, unique_key};
+use testkit::{Store, eventually, on_every_store, unique_key, woken_within};
 use tokio::time::Instant;
 
 use crate::common::{LONG, LockText, PAST_ONE_LEASE, RENEWED, SOON, ms, poll_once, queued, slack};
@@ -152,7 +152,7 @@ async fn lost_is_pending_while_the_lock_is_held(store: Store) {
     assert!(tokio::time::timeout(PAST_ONE_LEASE, lost.as_mut()).await.is_err());
     store.remove(&key).await;
 
-    tokio::time::timeout(SOON, lost.as_mut()).await.expect("woken by the loss");
+    woken_within(SOON, lost.as_mut()).await.expect("woken by the loss");
     assert!(poll_once(Box::pin(guard.lost()).as_mut()).await.is_ready());
 }
 

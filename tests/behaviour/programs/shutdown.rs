@@ -7,6 +7,7 @@ use distlock::settings::OnLost;
 use distlock::{LockClient, LockErrorKind};
 use testkit::{
     Proxy, RedisServer, Store, acquire_command, eventually, on_every_store, patient, unique_key,
+    woken_within,
 };
 use tokio::runtime::Builder;
 use tokio::sync::{mpsc, oneshot};
@@ -276,7 +277,7 @@ async fn try_under_way_at_the_shut_down_is_refused_and_queues_nowhere() {
     assert!(poll_once(shutdown.as_mut()).await.is_pending());
     gate.open();
 
-    let error = tokio::time::timeout(SOON, call).await.expect("told soon").unwrap().unwrap_err();
+    let error = woken_within(SOON, call).await.expect("told soon").unwrap().unwrap_err();
     assert_eq!(error.kind(), LockErrorKind::ShutDown, "{error}");
     shutdown.await.unwrap();
     drop(guard);

@@ -8,10 +8,11 @@ use distlock::settings::LockOptions;
 use distlock::{LockClient, LockErrorKind, LockRequest};
 use testkit::{
     CommandLog, Proxy, RedisServer, Store, eventually, on_every_store, patient, unique_key,
+    woken_within,
 };
 use tokio::sync::{Barrier, Semaphore};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use crate::common::{Inside, LONG, LockText, WOKEN, literal, ms, queued, queued_at};
 
@@ -96,7 +97,7 @@ async fn all_that_waited_come_in_with_one_turn_if_there_is_room(store: Store) {
 
         writing.release().await.unwrap();
 
-        timeout(LONG / 2, together.wait()).await.expect("all are inside at once");
+        woken_within(LONG / 2, together.wait()).await.expect("all are inside at once");
         calls.join_all().await;
     }
 }
@@ -148,7 +149,7 @@ async fn callers_keep_their_order_after_many_before_them_gave_up(store: Store) {
         holder.release().await.unwrap();
 
         for (call, options) in calls.into_iter().zip(kinds) {
-            let guard = timeout(LONG / 2, call).await.expect("it is next").unwrap().unwrap();
+            let guard = woken_within(LONG / 2, call).await.expect("it is next").unwrap().unwrap();
             // A reader remains one, though it may have been given the exclusive lock.
             let is_alone = guard.scope(async { client.holds(&literal(&key)) }).await.unwrap();
             assert_eq!(is_alone, options == ALONE);
@@ -168,7 +169,7 @@ async fn readers_behind_a_writer_of_their_process_come_in_when_it_gives_up(store
 
     calls[0].abort();
 
-    drop(timeout(WOKEN, &mut calls[1]).await.expect("it is next").unwrap().unwrap());
+    drop(woken_within(WOKEN, &mut calls[1]).await.expect("it is next").unwrap().unwrap());
     calls[2].abort();
 }
 
@@ -327,5 +328,5 @@ async fn frozen_process_with_a_hundred_waiters_is_offered_one_place() {
     leaves.release().await.unwrap();
 
     // A claim for each waiter would take until their places expire, after 15 seconds.
-    drop(timeout(WOKEN, waiter).await.expect("one claim is outwaited").unwrap().unwrap());
+    drop(woken_within(WOKEN, waiter).await.expect("one claim is outwaited").unwrap().unwrap());
 }

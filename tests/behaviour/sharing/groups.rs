@@ -2,8 +2,8 @@
 
 use distlock::settings::LockOptions;
 use futures_util::future::join_all;
-use testkit::{RedisServer, Store, eventually, on_every_store, patient, unique_key};
-use tokio::time::{Instant, timeout};
+use testkit::{RedisServer, Store, eventually, on_every_store, patient, unique_key, woken_within};
+use tokio::time::Instant;
 
 use crate::common::{LONG, LockText, WOKEN, bound, literal, ms, queued, unpolled};
 
@@ -26,7 +26,8 @@ async fn writer_comes_in_when_the_place_that_rests_ends(store: Store) {
 
     working.release().await.unwrap();
     let soon_after = rests + bound(&store, ms(10), WOKEN);
-    let _guard = timeout(soon_after, writer).await.expect("the writer is told").unwrap().unwrap();
+    let _guard =
+        woken_within(soon_after, writer).await.expect("the writer is told").unwrap().unwrap();
     assert!(began.elapsed() >= rests - ms(2), "{:?}", began.elapsed());
 }
 

@@ -7,10 +7,10 @@ use std::time::Duration;
 use distlock::settings::{LockOptions, Release};
 use distlock::{LockErrorKind, lock_template};
 use futures_util::future::join_all;
-use testkit::{Store, eventually, on_every_store, patient, unique_key};
+use testkit::{Store, eventually, on_every_store, patient, unique_key, woken_within};
 use tokio::sync::Barrier;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use crate::common::{
     ANSWERED, Inside, LONG, LockText, PAST_ONE_LEASE, RENEWED, SOON, begun, bound, connected,
@@ -87,7 +87,7 @@ async fn limit_holds_for_all_instances(store: Store) {
                         sleep(ms(5)).await;
                     }
                 };
-                timeout(LONG, three).await.expect("three are inside at once");
+                woken_within(LONG, three).await.expect("three are inside at once");
                 assert!(!held.is_lost());
                 drop(visit);
             }));
@@ -174,7 +174,7 @@ async fn waiters_behind_one_who_gives_up_come_in(store: Store) {
     queued(&store, &key, 2).await;
 
     writer.abort();
-    drop(timeout(SOON, reader).await.expect("the way is free").unwrap().unwrap());
+    drop(woken_within(SOON, reader).await.expect("the way is free").unwrap().unwrap());
     drop(inside);
 }
 
@@ -239,7 +239,7 @@ async fn holder_that_is_removed_is_lost_and_the_others_are_not_alone(store: Stor
     let (key, client) = (unique_key("removed"), store.client());
     let body = begun(client.on(&key).options(SHARED).lease(RENEWED), never_ends).await;
     store.remove(&key).await;
-    let error = timeout(LONG, body).await.expect("the loss is found").unwrap().unwrap_err();
+    let error = woken_within(LONG, body).await.expect("the loss is found").unwrap().unwrap_err();
     assert_eq!(error.kind(), LockErrorKind::Lost { completed: false }, "{error}");
 }
 
@@ -266,7 +266,7 @@ async fn queue_of_a_process_is_bounded(store: Store) {
     waiter.await.unwrap_err();
     let waits = request().acquire();
     holder.release().await.unwrap();
-    drop(timeout(SOON, waits).await.expect("there is room again").unwrap());
+    drop(woken_within(SOON, waits).await.expect("there is room again").unwrap());
 }
 
 /// The kinds, strictest first: one holder, two, three, any number.

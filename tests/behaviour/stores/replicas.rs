@@ -6,10 +6,12 @@ use distlock::settings::LockClientBuilder;
 use distlock::testing::MemoryStore;
 use distlock::{LockClient, LockErrorKind};
 use redis::AsyncCommands;
-use testkit::{Cluster, Plan, Proxy, RedisServer, SentinelSetup, eventually, patient, unique_key};
+use testkit::{
+    Cluster, Plan, Proxy, RedisServer, SentinelSetup, eventually, patient, unique_key, woken_within,
+};
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use crate::common::{
     Inside, LONG, LockText, PAST_ONE_LEASE, RENEWED, SLACK, SOON, begun, ms, renews,
@@ -259,7 +261,7 @@ async fn lock_in_a_cluster_counts_once_the_replica_of_its_node_has_it() {
     cluster.server(3).pause();
     is_not_to_be_had(&client, &late, || cluster.get(&late)).await;
     // A held lock depends only on the replica of its own node.
-    timeout(LONG, guard.lost()).await.unwrap();
+    woken_within(LONG, guard.lost()).await.unwrap();
     drop(guard);
     assert!(others.iter().all(|guard| !guard.is_lost()));
     for guard in others {
@@ -290,7 +292,7 @@ async fn lock_whose_slot_moves_is_waited_for_at_its_new_node() {
     assert_eq!(there.as_deref(), Some(guard.owner()));
 
     cluster.server(4).pause();
-    timeout(LONG, guard.lost()).await.unwrap();
+    woken_within(LONG, guard.lost()).await.unwrap();
     cluster.server(4).resume();
 }
 

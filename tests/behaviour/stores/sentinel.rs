@@ -7,7 +7,7 @@ use std::time::Duration;
 use distlock::settings::{LockClientBuilder, LockOptions};
 use distlock::{LockClient, LockErrorKind};
 use redis::AsyncCommands;
-use testkit::{RedisServer, SentinelOptions, SentinelSetup, eventually, unique_key};
+use testkit::{RedisServer, SentinelOptions, SentinelSetup, eventually, unique_key, woken_within};
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
@@ -105,7 +105,7 @@ async fn failover_is_followed(fail_over: fn(&SentinelSetup) -> u16) {
     assert_eq!(owner(master, &held).await.as_deref(), Some(held_guard.owner()));
     // The waiter is still in line, and gets its lock.
     contended_guard.release().await.unwrap();
-    let guard = tokio::time::timeout(FAILOVER, waiter).await.unwrap().unwrap().unwrap();
+    let guard = woken_within(FAILOVER, waiter).await.unwrap().unwrap().unwrap();
     // On a busy machine the sentinels may have replaced the new master too, and it still acts as a
     // master for a moment.
     let owner_now = async |key: &str| {
@@ -146,7 +146,7 @@ async fn holders_of_one_lock_outlast_a_failover() {
     assert!(client.on(&key).try_acquire().await.unwrap().is_none());
     first.release().await.unwrap();
     second.release().await.unwrap();
-    let alone = tokio::time::timeout(FAILOVER, writer).await.unwrap().unwrap().unwrap();
+    let alone = woken_within(FAILOVER, writer).await.unwrap().unwrap().unwrap();
     alone.release().await.unwrap();
 }
 
@@ -172,7 +172,7 @@ async fn locks_of_redisson_outlast_a_failover() {
         .await;
     assert!(!waiter.is_finished());
     guard.release().await.unwrap();
-    let next = tokio::time::timeout(FAILOVER, waiter).await.unwrap().unwrap().unwrap();
+    let next = woken_within(FAILOVER, waiter).await.unwrap().unwrap().unwrap();
     next.release().await.unwrap();
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use distlock::{LockClient, LockErrorKind};
-use testkit::{Proxy, StoreServer, patient};
+use testkit::{Proxy, StoreServer, patient, woken_within};
 
 use crate::common::{LONG, LockText, literal, ms};
 
@@ -68,5 +68,5 @@ async fn release_of_many_keys_waits_for_a_silent_store_once() {
 
     proxy.blackhole();
 
-    tokio::time::timeout(ms(10_000), guard.release()).await.unwrap().unwrap();
+    woken_within(ms(10_000), guard.release()).await.unwrap().unwrap();
 }

@@ -4,8 +4,11 @@ use std::time::Duration;
 
 use distlock::{LockClient, LockErrorKind, LockGuard};
 use redis::AsyncCommands;
-use testkit::{Proxy, RedisServer, Store, acquire_command, eventually, on_every_store, unique_key};
-use tokio::time::{Instant, timeout};
+use testkit::{
+    Proxy, RedisServer, Store, acquire_command, eventually, on_every_store, unique_key,
+    woken_within,
+};
+use tokio::time::Instant;
 
 use crate::common::{
     ANSWERED, LONG, LockText, SOON, WOKEN, bound, connected, ms, queued, unpolled,
@@ -99,7 +102,9 @@ async fn key_deleted_before_a_hold_passes_on_is_noticed_soon(store: Store) {
 
     let next = waiter.await.unwrap().unwrap();
     if next.owner() == deleted {
-        timeout(bound(&store, LONG / 50, SOON), next.lost()).await.expect("the loss is noticed");
+        woken_within(bound(&store, LONG / 50, SOON), next.lost())
+            .await
+            .expect("the loss is noticed");
     } else {
         // The client found the key free before the release, and has taken it anew.
         assert!(!store.has_paused_time(), "no time has passed for that");

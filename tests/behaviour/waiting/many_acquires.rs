@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use distlock::{LockClient, LockError, LockErrorKind, LockGuard};
 use futures_util::future::{join_all, try_join_all};
-use testkit::{StoreServer, postgres_query, ran_in_own_process};
+use testkit::{StoreServer, postgres_query, ran_in_own_process, woken_within};
 use tokio::sync::Notify;
 use tokio::task::unconstrained;
 
@@ -175,7 +175,7 @@ async fn silent_store_ends_all_queued_single_tries(scene: Scene) {
     scene.proxies[0].blackhole();
 
     let single_try = async |at| runs_unlocked(&client, &format!("k{at}"), Duration::ZERO).await;
-    let tries = tokio::time::timeout(LONG, join_all((0..2 * IN_FLIGHT).map(single_try)));
+    let tries = woken_within(LONG, join_all((0..2 * IN_FLIGHT).map(single_try)));
 
     for outcome in tries.await.unwrap() {
         assert!(outcome.unwrap());

@@ -26,6 +26,7 @@ mod server_clock;
 mod sharding_proxy;
 pub mod storage;
 mod version;
+mod woken;
 
 #[cfg(feature = "stores")]
 mod deployment;
@@ -66,6 +67,7 @@ pub use self::sentinel::{SentinelOptions, SentinelSetup};
 pub use self::server_clock::ServerClock;
 pub use self::sharding_proxy::{Keyless, ShardingProxy};
 pub use self::version::{acquire_command, acquire_of, is_redis_6, setting_against_writes};
+pub use self::woken::woken_within;
 #[cfg(feature = "stores")]
 pub use self::{
     deployment::Deployment,

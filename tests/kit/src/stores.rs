@@ -3,7 +3,8 @@
 
 use std::fmt::Debug;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
+use std::thread;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -12,6 +13,7 @@ use distlock::testing::MemoryStore;
 use distlock::{LockClient, LockKey};
 use redis::AsyncCommands;
 use tokio::runtime::Builder;
+use tokio::sync::oneshot;
 
 pub use self::mysql::mysql_url;
 use super::redis_server::RedisServer;
@@ -197,7 +199,7 @@ stores! { $
     zookeeper: detach foreign groups leases min_hold;
 }
 
-/// Runs a test on a runtime of its own. On real time, a test that hangs fails after five minutes.
+/// Runs a test on a runtime of its own. A test that hangs fails after five minutes.
 pub fn run(test: Pin<Box<dyn Future<Output = ()>>>, has_paused_time: bool) {
     let mut runtime = if has_paused_time {
         let mut runtime = Builder::new_current_thread();
@@ -208,13 +210,15 @@ pub fn run(test: Pin<Box<dyn Future<Output = ()>>>, has_paused_time: bool) {
         runtime.worker_threads(2);
         runtime
     };
+    // A thread keeps the time, since a paused clock would jump to the limit.
+    let ((_running, end), (is_late, late)) = (mpsc::channel::<()>(), oneshot::channel());
+    thread::spawn(move || is_late.send(end.recv_timeout(Duration::from_secs(300))));
     runtime.enable_all().build().expect("a runtime").block_on(async {
-        // A paused clock would jump to the limit.
-        if has_paused_time {
-            return test.await;
+        tokio::select! {
+            biased;
+            _ = late => panic!("the test waits for what never happens"),
+            () = test => {}
         }
-        let limit = Duration::from_secs(300);
-        tokio::time::timeout(limit, test).await.expect("the test waits for what never happens");
     });
 }
 

@@ -5,8 +5,7 @@ use std::os::unix::fs::symlink;
 use std::time::Duration;
 
 use distlock::LockErrorKind;
-use testkit::{MariadbServer, mysql_query as query, patient, server_folder};
-use tokio::time::timeout;
+use testkit::{MariadbServer, mysql_query as query, patient, server_folder, woken_within};
 
 use super::shop;
 use crate::common::{LONG, LockText, RENEWED};
@@ -42,7 +41,7 @@ async fn demoted_server_is_left_for_its_successor() {
         let call = client.on("taken").wait(Duration::ZERO).retry_errors(LONG).acquire().await;
 
         assert_eq!(call.expect_err(setting).kind(), LockErrorKind::Timeout, "{setting}");
-        timeout(LONG, held.lost()).await.expect(setting);
+        woken_within(LONG, held.lost()).await.expect(setting);
         let written = query(&former_url, "SELECT 1 FROM distlock_locks WHERE name = 'taken'");
         assert!(written.is_empty(), "{setting}: a write that no replica has");
         query(&former_url, &format!("SET GLOBAL {setting} = 0"));

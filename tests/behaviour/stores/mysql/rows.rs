@@ -4,10 +4,9 @@ use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Opts};
-use testkit::{MariadbServer, eventually, mysql_query as query, patient};
+use testkit::{MariadbServer, eventually, mysql_query as query, patient, woken_within};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
 
 use super::shop;
 use crate::common::{LONG, LockText, RENEWED, ms};
@@ -39,7 +38,7 @@ async fn other_holds_of_the_client_outlast_locked_rows() {
     let mut somebody = keep_locked(&url, &rows.each_ref().map(String::as_str)).await;
     drop(dropped);
 
-    timeout(LONG, stuck.lost()).await.unwrap();
+    woken_within(LONG, stuck.lost()).await.unwrap();
 
     // These began before `stuck`, so they have been renewed since.
     holds.iter().for_each(|hold| hold.check().unwrap());
@@ -58,7 +57,7 @@ async fn locked_counter_of_tokens_holds_up_no_call_without_a_token() {
     let begun = "SELECT 1 FROM distlock_locks LIMIT 1";
     eventually("a call waits for the counter", LONG, async || !query(&url, begun).is_empty()).await;
 
-    let plain = timeout(ms(10_000), client.on("plain").acquire()).await;
+    let plain = woken_within(ms(10_000), client.on("plain").acquire()).await;
 
     drop(plain.expect("it is held up").unwrap());
     somebody.query_drop("COMMIT").await.unwrap();

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use distlock::{LockClient, LockErrorKind};
-use testkit::{eventually, scripts};
+use testkit::{eventually, scripts, woken_within};
 use tokio::runtime::Builder;
 use tokio::time::Instant;
 
@@ -107,7 +107,7 @@ async fn lease_too_short_for_its_renewal_does_not_cost_the_others_their_connecti
             break guard;
         }
     };
-    tokio::time::timeout(LONG, short.lost()).await.expect("no renewal is in time");
+    woken_within(LONG, short.lost()).await.expect("no renewal is in time");
 
     assert_eq!(scene.proxy.connections(), connections);
     assert!(!long.is_lost());

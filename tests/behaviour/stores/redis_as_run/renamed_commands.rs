@@ -1,7 +1,6 @@
 //! Servers that were hardened with `rename-command`.
 
-use testkit::{RedisServer, patient};
-use tokio::time::timeout;
+use testkit::{RedisServer, patient, woken_within};
 
 use super::{assert_locks_at, refusal_of, serve_all_slots};
 use crate::common::{LONG, LockText, WOKEN, queued_at, unpolled};
@@ -21,7 +20,7 @@ async fn waiters_are_woken_without_eval() {
     let places: Vec<String> = server.run(&["HVALS", "distlock:{stock}:waiters"]);
     assert!(!places[0].ends_with(' '), "it names no channel: {places:?}");
     guard.release().await.unwrap();
-    timeout(WOKEN, waiter).await.unwrap().unwrap().unwrap().release().await.unwrap();
+    woken_within(WOKEN, waiter).await.unwrap().unwrap().unwrap().release().await.unwrap();
 }
 
 #[tokio::test]

@@ -1,6 +1,7 @@
 //! Callers in front of a store that does one request at a time, in paused time.
 
 use futures_util::future::join_all;
+use testkit::woken_within;
 use tokio::time::{sleep_until, timeout};
 
 use super::*;
@@ -48,7 +49,7 @@ impl Store {
                 self.acquire(Turn::Within(WAIT)).await;
                 join_all((1..keys).map(|_| self.acquire(Turn::First))).await;
             };
-            timeout(WAIT, all).await
+            woken_within(WAIT, all).await
         };
         join_all((0..calls).map(call)).await.iter().flatten().count()
     }
@@ -117,7 +118,7 @@ async fn try_lock_is_not_skipped() {
     let store = Store::new(ms(10), ms(4));
     let try_lock = async {
         sleep(2 * WAIT).await;
-        timeout(WAIT, store.acquire(Turn::Unlimited)).await
+        woken_within(WAIT, store.acquire(Turn::Unlimited)).await
     };
 
     tokio::join!(store.serves(4_000, ms(1), 1), try_lock).1.unwrap();
@@ -144,5 +145,5 @@ async fn lower_limit_makes_callers_wait_and_higher_limit_serves_them() {
 
     slots.set_limit(2);
     assert!(slots.try_take().is_none(), "a newcomer overtook the caller that waits");
-    assert!(timeout(WAIT, third).await.unwrap().is_some());
+    assert!(woken_within(WAIT, third).await.unwrap().is_some());
 }

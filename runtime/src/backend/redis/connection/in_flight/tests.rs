@@ -4,8 +4,8 @@ use std::future::pending;
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use testkit::woken_within;
 use tokio::runtime;
-use tokio::time::timeout;
 
 use super::*;
 
@@ -18,7 +18,10 @@ async fn a_request_that_is_forgotten_holds_up_no_memory() {
     let in_flight = InFlight::new(LIMIT);
     let _forgotten = in_flight.begin(Role::Harmless);
     let late = in_flight.begin(Role::Harmless);
-    assert_eq!(timeout(SLACK, in_flight.within_limit(late, pin!(pending::<()>()))).await, Ok(None));
+    assert_eq!(
+        woken_within(SLACK, in_flight.within_limit(late, pin!(pending::<()>()))).await,
+        Ok(None)
+    );
     for _ in 0..1000 {
         let number = in_flight.begin(Role::Harmless);
         in_flight.answered(number);
@@ -46,7 +49,7 @@ fn a_request_times_out_though_the_runtime_of_the_timer_ends() {
         })
         .await;
         ending.shutdown_background();
-        assert_eq!(timeout(SLACK, waiting).await, Ok(None));
+        assert_eq!(woken_within(SLACK, waiting).await, Ok(None));
     });
 }
 
@@ -74,7 +77,7 @@ async fn a_waker_that_panics_keeps_no_other_request_waiting() {
             in_flight.within_limit(in_flight.begin(Role::Harmless), pin!(pending::<()>())).await
         }
     });
-    assert_eq!(timeout(SLACK, waiting).await.expect("never woken").unwrap(), None);
+    assert_eq!(woken_within(SLACK, waiting).await.expect("never woken").unwrap(), None);
 }
 
 #[tokio::test]
