@@ -318,3 +318,53 @@ const LIMIT: u8 = 2;
 const RELEASED: u8 = 3;
 const SHUT_DOWN: u8 = 4;
 const TAKEN: u8 = 5;
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+    use crate::protocol::hold::Granted;
+
+    const LEASE: Duration = Duration::from_secs(10);
+
+    fn lease(max_hold: Option<Duration>) -> Lease {
+        let hold = HoldState::new(Granted::new(Timestamp::ZERO, LEASE), Timestamp::ZERO, max_hold);
+        Lease::new(
+            Lock::new("k".into(), "test/1".into()),
+            Clock::Boot,
+            Timestamp::ZERO,
+            &hold,
+            None,
+        )
+    }
+
+    #[test]
+    fn hold_ends_at_max_hold_without_waiting_for_the_driver() {
+        let lease = lease(Some(LEASE / 2));
+
+        assert_eq!(lease.over_at(Timestamp::ZERO + LEASE / 4), None);
+        assert_eq!(lease.over_at(lease.limit()), Some(HoldEnd::Lost(Loss::Limit)));
+    }
+
+    #[test]
+    fn end_wakes_all_who_wait_for_it() {
+        let lease = lease(None);
+        let waiting = [lease.ended(), lease.ended()];
+
+        lease.end(Loss::Taken);
+
+        assert_eq!(waiting.map(FutureExt::now_or_never), [Some(()); 2]);
+    }
+
+    /// No renewal shortens a TTL, so the store keeps the lock for the longer one.
+    #[test]
+    fn shorter_renewal_does_not_hide_a_longer_one() {
+        let lease = lease(None);
+
+        lease.ask_until(Timestamp::ZERO + 2 * LEASE);
+        lease.ask_until(Timestamp::ZERO + LEASE);
+
+        assert_eq!(lease.asked_until(), Timestamp::ZERO + 2 * LEASE);
+    }
+}

@@ -12,11 +12,12 @@ use axum::routing::post as on_post;
 use bytes::Bytes;
 use distlock::layer::{Hold, LockLayer};
 use distlock::settings::OnLost;
+use distlock::testing::MemoryStore;
 use distlock::{LockClient, LockKey};
 use http::HeaderMap;
 use http_body::Frame;
 use http_body_util::{BodyExt, Full, StreamBody};
-use testkit::{Store, on_basic_stores, unique_key};
+use testkit::{Store, on_basic_stores, unique_key, woken_within};
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::UnboundedReceiverStream;
@@ -118,6 +119,56 @@ on_basic_stores! {
 }
 
 on_basic_stores! {
+    async fn body_that_fails_releases_before_it_is_dropped(store: Store) {
+        let key = unique_key("layer");
+        let layer = LockLayer::new(&store.client(), key.clone()).hold(Hold::UntilBodyEnd);
+        let failing = async || Body::from_stream(tokio_stream::once(Err::<Bytes, _>("broken")));
+        let app = Router::new().route("/", on_post(failing).layer(layer));
+        let mut body = app.oneshot(post("/")).await.unwrap().into_body();
+
+        body.frame().await.unwrap().unwrap_err();
+
+        freed(&store, &key).await;
+    }
+}
+
+on_basic_stores! {
+    async fn strict_reports_a_loss_also_if_the_body_is_empty(store: Store) {
+        let key = unique_key("layer");
+        let layer = LockLayer::new(&store.client(), key.clone()).hold(Hold::UntilBodyEnd);
+        let handler = async move || store.remove(&key).await;
+        let app = Router::new().route("/", on_post(handler).layer(layer.strict()));
+
+        assert!(ask(&app, post("/")).await.status.is_server_error());
+    }
+}
+
+/// The body may own what the lock protects, such as a transaction.
+#[tokio::test(start_paused = true)]
+async fn interrupted_body_is_dropped_before_its_lock_is_released() {
+    struct Owned(MemoryStore);
+    impl Drop for Owned {
+        fn drop(&mut self) {
+            assert!(self.0.get("stock").is_some(), "the lock was released first");
+        }
+    }
+    let store = MemoryStore::new();
+    let locks = LockClient::builder().memory_store(store.clone()).build().unwrap();
+    let layer = LockLayer::new(&locks, "stock").hold(Hold::UntilBodyEnd).max_hold(LONG);
+    let handler = async move || {
+        let owned = Owned(store);
+        Body::from_stream(tokio_stream::pending::<Result<Bytes, Infallible>>().map(move |data| {
+            let _owned = &owned;
+            data
+        }))
+    };
+    let app = Router::new().route("/", on_post(handler).layer(layer));
+    let body = app.oneshot(post("/")).await.unwrap().into_body();
+
+    woken_within(2 * LONG, body.collect()).await.expect("max_hold ends it").unwrap_err();
+}
+
+on_basic_stores! {
     async fn dropped_body_releases_promptly(store: Store) {
         let key = unique_key("layer");
         let layer = LockLayer::new(&store.client(), key.clone()).hold(Hold::UntilBodyEnd);
@@ -145,7 +196,7 @@ on_basic_stores! {
 
         store.remove(&key).await;
 
-        let next = tokio::time::timeout(SOON, body.frame()).await.expect("the loss wakes the body");
+        let next = woken_within(SOON, body.frame()).await.expect("the loss wakes the body");
         let error = next.unwrap().unwrap_err();
         assert!(error.to_string().contains("lock lost"), "{error}");
         assert!(frames.is_closed(), "the inner body is gone");

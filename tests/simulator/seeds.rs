@@ -49,6 +49,14 @@ fn no_rule_is_broken_with_long_leases() {
     }
 }
 
+/// In this run, a release fails in the poll that sends it, and only its retry frees the lock.
+#[test]
+fn a_release_that_fails_immediately_is_retried() {
+    let run = Run::new(133, StoreKind::Redis);
+
+    assert!(run.play().breach.is_none(), "{}", run.explain());
+}
+
 /// In these runs a slot is freed just as a wait for it ends, in a process whose clock is slow.
 #[test]
 fn a_wait_that_ends_in_the_queue_for_slots_is_no_outage() {

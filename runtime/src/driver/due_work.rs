@@ -64,3 +64,25 @@ impl DueWork {
 /// The time for a cancellable locked function to be dropped after its hold is lost. The default lease
 /// leaves the same margin.
 const STOPPED_WITHIN: Duration = Duration::from_millis(100);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{LockClient, LockKey};
+
+    #[tokio::test(start_paused = true)]
+    async fn lost_hold_that_cannot_expire_is_released_once_its_function_has_stopped() {
+        let lease = Duration::from_secs(10);
+        for expiry in [Expiry::WithLease, Expiry::WithProcess, Expiry::WithSession(lease)] {
+            let client = LockClient::in_memory();
+            let _guard = client.lock(LockKey::literal("k")).lease(lease).acquire().await.unwrap();
+            let lost_at = client.state().now() + lease;
+            let releases_at =
+                |now| DueWork::take(&mut client.state().table(), expiry, now).releases;
+
+            let releases = [lost_at, lost_at + STOPPED_WITHIN].map(|now| releases_at(now).len());
+
+            assert_eq!(releases, [0, usize::from(expiry != Expiry::WithLease)], "{expiry:?}");
+        }
+    }
+}

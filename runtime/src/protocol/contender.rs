@@ -556,4 +556,66 @@ mod tests {
             now = until;
         }
     }
+
+    const NOW: Timestamp = Timestamp::from_nanos(1);
+    const LEASE: Duration = Duration::from_secs(10);
+
+    fn asking() -> Contender {
+        let mut contender = Contender::new(lock(), NOW, Pace::new(LEASE / 20));
+        assert_eq!(contender.step(NOW, Some(LEASE)), ContenderStep::Contend(LEASE));
+        contender
+    }
+
+    fn answer(contender: &mut Contender, reply: StoreResult<Contended>) {
+        contender.contended(reply, Granted::new(NOW, LEASE), NOW, Chance::fixed(0.0)).unwrap();
+    }
+
+    fn queued() -> StoreResult<Contended> {
+        Ok(Contended::Queued { holder: "b/1".into(), remaining: LEASE, ahead: 0 })
+    }
+
+    #[test]
+    fn request_without_a_reply_stays_in_doubt_whatever_follows() {
+        let silence = || StoreError::unavailable("no reply");
+        let (mut failed, mut abandoned) = (asking(), asking());
+        answer(&mut failed, Err(silence()));
+        abandoned.abandoned(NOW);
+        let adopted = Contender::after_unanswered(lock(), LEASE, NOW, Pace::new(LEASE), silence());
+        for mut contender in [failed, abandoned, adopted] {
+            contender.step(NOW + LONGEST_PAUSE, Some(LEASE));
+            answer(&mut contender, queued());
+            contender.next_in_line(LEASE, NOW);
+
+            let cleanup = Cleanup::Uncertain { until: NOW + LEASE };
+            assert_eq!(contender.step(NOW, None), ContenderStep::GiveUp(cleanup));
+        }
+    }
+
+    #[test]
+    fn permit_that_nobody_confirms_is_released() {
+        let mut contender = Contender::claimed(Renewal::new(lock(), LEASE), Pace::new(LEASE));
+
+        assert_eq!(contender.step(NOW, None), ContenderStep::GiveUp(Cleanup::Certain));
+    }
+
+    #[test]
+    fn message_about_a_grant_counts_also_if_it_overtakes_the_answer() {
+        let mut contender = asking();
+
+        contender.announced();
+        answer(&mut contender, queued());
+
+        assert_eq!(contender.step(NOW, Some(LEASE)), ContenderStep::Confirm(LEASE));
+    }
+
+    /// The store may have granted the lock for the longer lease meanwhile.
+    #[test]
+    fn release_covers_the_longest_lease_that_was_asked_for() {
+        let mut contender = asking();
+        answer(&mut contender, queued());
+
+        assert_eq!(contender.step(NOW + LEASE, Some(LEASE / 2)), ContenderStep::Contend(LEASE / 2));
+
+        assert_eq!(contender.lease(), LEASE);
+    }
 }

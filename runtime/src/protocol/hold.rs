@@ -601,4 +601,14 @@ mod tests {
         assert_eq!(end, Loss::Limit);
         assert!(now <= limit && limit.since(now) < millis(200), "ended at {now:?}");
     }
+
+    #[test]
+    fn renewal_settles_no_earlier_request_that_got_no_reply() {
+        let granted = Granted { uncertain_until: at(9_000), ..Granted::new(at(0), LEASE) };
+        let mut hold = HoldState::new(granted, at(0), None);
+
+        hold.renewed(at(3_000), LEASE);
+
+        assert!(!hold.granted().is_certain(at(8_999)));
+    }
 }

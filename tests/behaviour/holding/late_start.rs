@@ -20,6 +20,7 @@ use distlock::tasks::LockScope;
 use distlock::testing::MemoryStore;
 use distlock::{LockClient, LockError, LockErrorKind, LockKey, LockRequest, distributed_lock};
 use http::{Request, StatusCode};
+use tokio::runtime::Builder;
 use tower::{Layer, ServiceExt, service_fn};
 use tracing::Subscriber;
 use tracing::span::{Attributes, Id};
@@ -268,3 +269,32 @@ async fn closure_of_run_is_called_in_the_scope_of_its_lock() {
 }
 
 const LEASE: Duration = Duration::from_millis(300);
+
+struct ShutDownAtGrant(LockClient);
+
+impl<S: Subscriber> tracing_subscriber::Layer<S> for ShutDownAtGrant {
+    fn on_new_span(&self, span: &Attributes<'_>, _: &Id, _: Context<'_, S>) {
+        if span.metadata().name() == "distlock.hold" {
+            let shut_down = || {
+                let runtime = Builder::new_current_thread().enable_all().build().unwrap();
+                runtime.block_on(self.0.shutdown(Duration::ZERO)).expect_err("the key is held");
+            };
+            thread::scope(|scope| scope.spawn(shut_down).join().unwrap());
+        }
+    }
+}
+
+#[tokio::test]
+async fn key_does_not_stay_for_the_min_hold_of_a_function_that_never_began() {
+    if testkit::ran_in_own_process() {
+        return;
+    }
+    let site = Site::new();
+    let subscriber = tracing_subscriber::registry().with(ShutDownAtGrant(site.locks.clone()));
+    tracing::subscriber::set_global_default(subscriber).unwrap();
+
+    let outcome = site.lock().min_hold(1_000 * LEASE).run(async |_| site.body()).await;
+
+    assert_eq!(outcome.unwrap_err().kind(), LockErrorKind::ShutDown);
+    assert_eq!(LATEST_STORE.with_borrow(|store| store.get("stock")), None);
+}

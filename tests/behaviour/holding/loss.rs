@@ -1,14 +1,17 @@
 //! Losing a lock: who learns of it, when, and what becomes of the body.
 
+use std::future::pending;
 use std::time::Duration;
 
 use distlock::settings::OnLost;
 use distlock::{LockClient, LockError, LockErrorKind, LockKey};
-use testkit::{Store, eventually, on_every_store, unique_key};
+use futures_util::FutureExt;
+use testkit::{Store, eventually, on_every_store, unique_key, woken_within};
 use tokio::time::Instant;
 
 use crate::common::{
-    Inside, LONG, LockText, PAST_ONE_LEASE, RENEWED, SOON, begun, bound, ms, never_ends, slack,
+    Inside, LONG, LockText, PAST_ONE_LEASE, RENEWED, SOON, begun, bound, literal, ms, never_ends,
+    slack,
 };
 
 on_every_store! {
@@ -21,6 +24,8 @@ on_every_store! {
     guard_learns_of_the_loss,
     scope_of_a_guard_is_dropped_at_the_loss,
     lost_hold_that_is_still_in_hand_is_not_in_the_way_of_others,
+    loss_that_extend_finds_frees_the_key_for_its_own_process,
+    strict_reports_the_loss_of_any_one_of_several_keys: unwatched,
     body_is_cancelled_at_max_hold,
     guard_is_lost_at_max_hold_and_the_key_runs_out: leases short,
     guard_that_outstays_its_max_hold_keeps_nobody_out,
@@ -32,6 +37,11 @@ on_every_store! {
 
 const LEASE: Duration = ms(3_000);
 const LOST: LockErrorKind = LockErrorKind::Lost { completed: false };
+
+/// Awaits what a loss must wake, and fails instead of hanging.
+async fn stopped<F: Future>(future: F) -> F::Output {
+    woken_within(LONG, future).await.expect("the loss wakes it")
+}
 
 /// Asserts that a renewal's reply reported the loss, rather than the lease running out unconfirmed.
 fn assert_found_at_a_renewal(error: &LockError) {
@@ -49,7 +59,7 @@ async fn body_is_dropped_when_another_owner_has_the_key(store: Store) {
     .await;
 
     store.put_foreign(&key, "intruder", Some(ms(60_000))).await;
-    let error = call.await.unwrap().unwrap_err();
+    let error = stopped(call).await.unwrap().unwrap_err();
 
     assert_found_at_a_renewal(&error);
     assert_eq!(error.key(), Some(&*key));
@@ -64,7 +74,7 @@ async fn body_is_dropped_when_the_key_is_gone(store: Store) {
 
     store.remove(&key).await;
 
-    assert_found_at_a_renewal(&call.await.unwrap().unwrap_err());
+    assert_found_at_a_renewal(&stopped(call).await.unwrap().unwrap_err());
     assert_eq!(store.owner_of(&key).await, None, "a renewal never creates the key again");
 }
 
@@ -85,7 +95,7 @@ async fn lost_lock_never_becomes_valid_again(store: Store) {
     let guard = client.on(&key).lease(LEASE).acquire().await.unwrap();
     let owner = guard.owner().to_owned();
     store.remove(&key).await;
-    guard.lost().await;
+    stopped(guard.lost()).await;
 
     let (ttl, slept) = (LEASE * 5 / 6, LEASE / 2);
     store.put_foreign(&key, &owner, Some(ttl)).await;
@@ -103,7 +113,7 @@ async fn body_that_only_wants_the_signal_runs_on(store: Store) {
     let call = client.on(&key).lease(LEASE).on_lost(OnLost::Signal).run(|held| async {
         let held = held;
         store.remove(&key).await;
-        held.lost().await;
+        stopped(held.lost()).await;
         tokio::time::sleep(ms(20)).await;
         assert!(held.is_lost());
         assert_eq!(held.remaining(), Duration::ZERO);
@@ -128,7 +138,7 @@ async fn strict_tells_that_the_body_was_perhaps_not_alone(store: Store) {
     let call = request.run(|held| async {
         let held = held;
         body().await;
-        held.lost().await;
+        stopped(held.lost()).await;
     });
     assert_eq!(call.await.unwrap_err().kind(), kind);
 
@@ -148,7 +158,7 @@ async fn guard_learns_of_the_loss(store: Store) {
     assert!(guard.check().is_ok());
 
     store.remove(&key).await;
-    guard.lost().await;
+    stopped(guard.lost()).await;
 
     assert!(guard.is_lost());
     assert_found_at_a_renewal(&guard.check().unwrap_err());
@@ -164,7 +174,7 @@ async fn scope_of_a_guard_is_dropped_at_the_loss(store: Store) {
         never_ends((*guard).clone()).await;
     });
 
-    assert_eq!(scope.await.unwrap_err().kind(), LOST);
+    assert_eq!(stopped(scope).await.unwrap_err().kind(), LOST);
     assert_eq!((inside.total(), inside.now()), (1, 0));
 }
 
@@ -172,7 +182,7 @@ async fn lost_hold_that_is_still_in_hand_is_not_in_the_way_of_others(store: Stor
     let (key, client) = (unique_key("in-hand"), store.client());
     let lost = client.on(&key).lease(LEASE).acquire().await.unwrap();
     store.remove(&key).await;
-    lost.lost().await;
+    stopped(lost.lost()).await;
 
     let guard = client.on(&key).try_acquire().await.unwrap();
     let guard = guard.expect("the lock is free, as another client would find");
@@ -181,6 +191,31 @@ async fn lost_hold_that_is_still_in_hand_is_not_in_the_way_of_others(store: Stor
     assert_eq!(store.owner_of(&key).await.as_deref(), Some(guard.owner()));
     guard.release().await.unwrap();
     client.on(&key).acquire().await.unwrap().release().await.unwrap();
+}
+
+async fn loss_that_extend_finds_frees_the_key_for_its_own_process(store: Store) {
+    let (key, client) = (unique_key("extend-finds"), store.client());
+    let lost = client.on(&key).lease(LEASE).acquire().await.unwrap();
+    store.remove(&key).await;
+
+    // A store that keeps its locks open, or watches them, finds the loss by itself.
+    if lost.extend(LEASE).await.is_ok() {
+        stopped(lost.lost()).await;
+    }
+
+    let is_free = async || client.on(&key).try_acquire().await.unwrap().is_some();
+    eventually("the key can be taken again", SOON, is_free).await;
+}
+
+async fn strict_reports_the_loss_of_any_one_of_several_keys(store: Store) {
+    for lost in 0..2 {
+        let keys = [unique_key("a"), unique_key("b")];
+        let request = store.client().lock_all(keys.each_ref().map(|key| literal(key))).wait(LONG);
+
+        let error = request.strict().run(|_| store.remove(&keys[lost])).await.unwrap_err();
+
+        assert_eq!(error.key(), Some(&*keys[lost]), "{error}");
+    }
 }
 
 async fn body_is_cancelled_at_max_hold(store: Store) {
@@ -194,7 +229,7 @@ async fn body_is_cancelled_at_max_hold(store: Store) {
         }
     });
 
-    let error = call.await.unwrap_err();
+    let error = stopped(call).await.unwrap_err();
 
     let took = start.elapsed();
     assert_eq!(error.kind(), LockErrorKind::HoldLimit, "{error}");
@@ -209,7 +244,7 @@ async fn guard_is_lost_at_max_hold_and_the_key_runs_out(store: Store) {
     let (start, lease, cap) = (Instant::now(), ms(4_500), ms(4_600));
     let guard = client.on(&key).lease(lease).max_hold(cap).acquire().await.unwrap();
 
-    guard.lost().await;
+    stopped(guard.lost()).await;
 
     // No renewal reached past the cap, so the key expires without a release. An uncapped last
     // renewal would leave another third of the lease.
@@ -254,7 +289,7 @@ async fn nested_call_is_cancelled_at_its_own_max_hold(store: Store) {
         let (outer, start, cap) = (outer, Instant::now(), ms(2_000));
 
         let nested = client.on(&key).lease(cap).max_hold(cap).run(never_ends);
-        let error = nested.await.unwrap_err();
+        let error = stopped(nested).await.unwrap_err();
 
         let took = start.elapsed();
         assert_eq!(error.kind(), LockErrorKind::HoldLimit, "{error}");
@@ -273,7 +308,7 @@ async fn nested_guard_is_lost_at_its_own_max_hold(store: Store) {
         let guard = client.on(&key).lease(ms(2_000)).max_hold(ms(2_000)).acquire().await.unwrap();
         assert!(guard.remaining() <= ms(2_000));
 
-        guard.lost().await;
+        stopped(guard.lost()).await;
 
         assert_eq!(guard.check().unwrap_err().kind(), LockErrorKind::HoldLimit);
         assert_eq!(guard.remaining(), Duration::ZERO);
@@ -316,6 +351,20 @@ async fn frozen_holder_finds_its_lock_lost_at_the_first_look() {
     assert_eq!(scope.await.unwrap_err().kind(), LOST);
     assert_eq!(inside.now(), 0);
     assert!(store.client().on(&key).try_acquire().await.unwrap().is_some());
+}
+
+/// The lock ends before the call has registered for a wake-up, so the call must wake itself. Only the
+/// memory store answers within a poll.
+#[tokio::test(start_paused = true)]
+async fn function_whose_lock_ends_in_its_first_poll_is_cancelled() {
+    let store = Store::memory();
+    let call = store.client().on("k").run(async |held| {
+        store.remove("k").now_or_never().unwrap();
+        held.extend(LONG).now_or_never().unwrap().unwrap_err();
+        pending::<()>().await;
+    });
+
+    assert_eq!(stopped(call).await.unwrap_err().kind(), LOST);
 }
 
 /// Uses real time, because the thread is blocked. That also keeps the lock from being renewed.

@@ -149,3 +149,26 @@ async fn cancelled_body_is_dropped_in_the_scope_of_its_last_poll() {
     assert_eq!(entered.try_iter().collect::<Vec<_>>(), [true; 4]);
     assert!(!client.holds(&literal("k")), "the scope ends with the drop");
 }
+
+#[tokio::test(start_paused = true)]
+async fn instrumented_future_gives_up_its_locks_when_it_ends_not_when_it_is_dropped() {
+    let client = LockClient::in_memory();
+    let instrument = async |_| Box::pin(LockScope::current().instrument(async {}));
+    let mut task = client.on("k").run(instrument).await.unwrap();
+    assert!(client.on("k").try_acquire().await.unwrap().is_none());
+
+    task.as_mut().await.unwrap();
+
+    assert!(client.on("k").try_acquire().await.unwrap().is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn max_hold_of_a_nested_call_limits_the_calls_inside_it() {
+    let (client, max_hold) = (LockClient::in_memory(), ms(1_000));
+    let inner = || client.on("k").run(async |held| held.remaining());
+    let nested = || client.on("k").max_hold(max_hold).run(|_| inner());
+
+    let remaining = client.on("k").run(|_| nested()).await.unwrap().unwrap().unwrap();
+
+    assert_eq!(remaining, max_hold);
+}

@@ -27,6 +27,7 @@ on_every_store_without_a_runtime! {
     lock_passes_from_a_runtime_to_another_one,
     waiter_of_a_runtime_that_stopped_is_passed_over,
     call_left_behind_in_a_stopped_runtime_holds_nothing_up,
+    idle_runtime_does_not_take_the_wake_up_for_a_renewal,
     runtime_that_ends_releases_its_bodies,
     guard_outlives_its_runtime,
     release_in_the_background_needs_no_runtime_after_the_call,
@@ -400,4 +401,23 @@ fn panic_of_a_waker_does_not_end_the_renewals() {
     assert!(!renewed.is_lost(), "{renewed:?}");
     drop(waiter);
     runtime.block_on(renewed.release()).unwrap();
+}
+
+/// On the memory store, each runtime has a driver of its own, and all of them sleep on one signal.
+fn idle_runtime_does_not_take_the_wake_up_for_a_renewal(store: &Store) {
+    let (client, idle) = (store.client(), current_thread());
+    let hold = async |lease| {
+        let guard = client.on(&unique_key("idle")).lease(lease).wait(LONG).acquire().await;
+        // The driver goes to sleep.
+        tokio::time::sleep(ms(10)).await;
+        guard.unwrap()
+    };
+    let _of_idle = idle.block_on(hold(LONG));
+
+    current_thread().block_on(async {
+        let (_long, short) = (hold(LONG).await, hold(RENEWED).await);
+        tokio::time::sleep(PAST_ONE_LEASE).await;
+
+        short.check().unwrap();
+    });
 }

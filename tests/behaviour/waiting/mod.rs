@@ -4,6 +4,7 @@ mod advice;
 mod bounds;
 mod busy;
 mod distant;
+mod in_doubt;
 mod latency;
 mod lost_wake_ups;
 mod many_acquires;

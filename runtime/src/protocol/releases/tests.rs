@@ -264,6 +264,62 @@ fn after_a_silent_channel_only_a_release_that_finds_the_lock_is_settled() {
 }
 
 #[test]
+fn release_is_retried_on_the_drivers_channel_after_the_callers_has_failed() {
+    let (mut releases, mut due) = (Releases::new(), Vec::new());
+    releases.add(Release::of_unanswered(lock(), LEASE, Some("caller"), Timestamp::ZERO));
+    releases.step(Timestamp::ZERO, &mut due);
+
+    let silence = Err(StoreError::unavailable("cut"));
+    releases.answered(due[0].id, &silence, Timestamp::ZERO, Chance::fixed(0.0));
+    releases.step(END, &mut due);
+
+    assert!(due.iter().map(|release| release.channel).eq([Some("caller"), None]));
+}
+
+#[test]
+fn renewal_only_prolongs_the_retries_of_a_release() {
+    let until = |end| {
+        let granted = Granted::new(Timestamp::ZERO, LEASE);
+        Release::<()>::of_grant(lock(), granted, Timestamp::ZERO).lasting_until(end).until
+    };
+
+    assert_eq!([Timestamp::ZERO, END + LEASE].map(until), [END, END + LEASE]);
+}
+
+#[test]
+fn message_for_a_contender_that_has_given_up_is_passed_on_by_its_release() {
+    let mut releases = uncertain();
+    let id = sent(&mut releases, Timestamp::ZERO).unwrap();
+    releases.note_next_in_line("test/2");
+    assert!(!releases.wakes_next(id));
+
+    releases.note_next_in_line("test/1");
+
+    assert!(releases.wakes_next(id));
+}
+
+#[test]
+fn release_in_flight_is_sent_again_after_its_driver_has_died() {
+    let mut releases = uncertain();
+    let id = sent(&mut releases, Timestamp::ZERO).unwrap();
+
+    releases.restart();
+
+    assert_eq!(sent(&mut releases, Timestamp::ZERO), Some(id));
+}
+
+#[test]
+fn key_that_stays_for_min_hold_is_not_given_up() {
+    let gives_up = |stays_until| {
+        let ([release, _], mut releases) = (after_a_doubt(Timestamp::ZERO), Releases::new());
+        releases.add(Release { stays_until, ..release });
+        releases.gives_up("test/1")
+    };
+
+    assert_eq!([None, Some(END)].map(gives_up), [true, false]);
+}
+
+#[test]
 fn release_that_found_nothing_is_sent_immediately_when_its_owner_turns_up() {
     let (mut releases, now) = (uncertain(), Timestamp::ZERO);
     let id = sent(&mut releases, now).unwrap();

@@ -414,3 +414,66 @@ fn waiter_is_skipped_only_for_an_offer_that_suits_the_next_and_is_not_shared() {
         assert!(matches!(taken, Poll::Ready(Ok(_))), "{kinds:?}");
     }
 }
+
+/// The contender has got the lock under `granted`, and offers it to the first of two waiters.
+fn on_offer(granted: Granted) -> Fixture {
+    let mut fixture = Fixture::of([Exclusive; 2]);
+    let Some(Command::Contend { lock, .. }) = fixture.commands().pop() else {
+        panic!("nobody asks")
+    };
+    fixture.waiters.contended(&lock, Ok(Contended::Granted), granted);
+    fixture
+}
+
+#[test]
+fn shutdown_gives_back_an_offer_with_its_doubt_and_waits_for_that() {
+    let mut granted = granted();
+    granted.uncertain_until = Timestamp::ZERO + LEASE;
+    let mut fixture = on_offer(granted);
+    fixture.waiters.leave(&fixture.key, 1);
+    fixture.commands();
+
+    fixture.waiters.shut_down();
+
+    assert!(!fixture.waiters.is_quiet());
+    let in_doubt = Cleanup::Uncertain { until: granted.uncertain_until };
+    let commands = fixture.commands();
+    assert!(matches!(commands[..], [Command::GiveUp { cleanup, .. }] if cleanup == in_doubt));
+    assert!(fixture.waiters.is_quiet());
+}
+
+/// The store has granted the key twice, so it has lost the older grant.
+#[test]
+fn hold_is_not_passed_on_while_a_newer_grant_is_on_offer() {
+    let mut fixture = on_offer(granted());
+    let lost = Lock::new(Arc::clone(&fixture.key), "test/lost".into());
+    fixture.waiters.attached(&lost);
+
+    assert!(!fixture.waiters.pass_on(&lost, granted(), Timestamp::ZERO));
+}
+
+/// Its poll starts the driver that ends the offer, or renews the hold.
+#[test]
+fn waiter_with_an_ended_offer_is_woken_when_the_driver_dies() {
+    let (mut fixture, wakes) = (on_offer(granted()), Arc::new(CountingWaker::default()));
+    fixture.waiters.context.environment.now = Timestamp::ZERO + CLAIM;
+    assert!(poll(&mut fixture.waiters, &fixture.key, 0, &Arc::clone(&wakes).into()).is_pending());
+
+    fixture.waiters.restart();
+
+    fixture.waiters.take_wakers().into_iter().for_each(Wakers::wake);
+    assert_eq!(wakes.0.load(Ordering::Relaxed), 1);
+}
+
+#[test]
+fn waiter_that_has_missed_an_offer_is_first_again_once_it_is_polled() {
+    let mut fixture = on_offer(granted());
+    fixture.come(Exclusive);
+    fixture.waiters.context.environment.now = Timestamp::ZERO + CLAIM;
+    fixture.commands();
+    assert!(fixture.served(0..1).is_empty(), "the offer has moved on");
+
+    fixture.waiters.leave(&fixture.key, 1);
+
+    assert!(fixture.served([2, 0].into_iter()).into_keys().eq([0]));
+}

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use testkit::eventually;
-use tokio::time::{sleep, timeout};
+use testkit::{eventually, woken_within};
+use tokio::time::sleep;
 
 use super::Scene;
 use crate::common::{LONG, LockText, SLACK, SOON, literal, ms};
@@ -24,7 +24,26 @@ async fn holder_notices_a_forced_unlock_soon_after_an_outage() {
     assert!(scene.direct().force_unlock(literal(&scene.key)).await.unwrap().was_held());
 
     // A fiftieth of the lease would be 72 s.
-    timeout(ms(2_000) + SOON, guard.lost()).await.expect("the holder notices");
+    woken_within(ms(2_000) + SOON, guard.lost()).await.expect("the holder notices");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn late_acquire_does_not_keep_its_own_process_waiting() {
+    let scene = Scene::new();
+    let client = scene.client().await;
+    let _stuck = scene.proxy.hold_next_request(testkit::acquire_command());
+    // The first acquire times out, and the second one gets the lock.
+    let call = client.on(&scene.key).lease(HOUR).wait(LONG).run(async |it| it.owner().to_owned());
+    let owner = call.await.unwrap();
+    // After this time, the pause between two releases is 5 to 10 s.
+    sleep(ms(12_000)).await;
+    let releases = || scene.proxy.requests().iter().filter(|it| it.contains(&owner)).count();
+    let before = releases();
+    eventually("a pause begins", LONG, async || releases() > before).await;
+    // As the stuck acquire would.
+    assert!(scene.server.run::<bool>(&["SET", &scene.key, &owner, "NX", "EX", "3600"]));
+
+    let _guard = client.on(&scene.key).wait(SLACK).acquire().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

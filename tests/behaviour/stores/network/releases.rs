@@ -1,10 +1,11 @@
 //! The release is lost, late, or gets no answer.
 
-use testkit::{eventually, unique_key};
+use testkit::scripts::{CONTEND, REPLACE, call_of};
+use testkit::{eventually, unique_key, woken_within};
 use tokio::time::{Instant, sleep};
 
 use super::{Fault, RESPONSE, Scene};
-use crate::common::{LONG, LockText, SLACK, SOON, ms, queued_at};
+use crate::common::{LONG, LockText, SLACK, SOON, ms, queued_at, unpolled};
 
 /// A failed release neither replaces the body's value nor reports the lock as lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -104,7 +105,7 @@ async fn drop_never_blocks() {
     drop(client);
 
     assert!(start.elapsed() < SLACK, "{:?}", start.elapsed());
-    tokio::time::timeout(SOON, tokio::task::yield_now()).await.unwrap();
+    woken_within(SOON, tokio::task::yield_now()).await.unwrap();
     scene.proxy.heal();
     scene.freed().await;
 }
@@ -150,4 +151,48 @@ async fn leaving_after_the_loss_takes_no_time() {
     call.await.unwrap();
 
     assert!(ended.elapsed() < SLACK, "{:?}", ended.elapsed());
+}
+
+/// Otherwise the waiter's place would stay in the store's queue for 15 s.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn release_of_a_waiter_is_retried_long_after_one_of_its_requests_got_no_reply() {
+    let (scene, lease) = (Scene::new(), ms(1_000));
+    let _held = scene.direct().on(&scene.key).lease(LONG).acquire().await.unwrap();
+    let client = unpolled(scene.patient());
+    scene.proxy.cut_at_next_request(&call_of(CONTEND));
+    let waiter = tokio::spawn(client.on(&scene.key).lease(lease).wait(LONG).acquire());
+    queued_at(&scene.server, &scene.key, 1).await;
+    // That request can no longer take effect.
+    sleep(2 * lease).await;
+    scene.proxy.answer_next("EVALSHA", "-BUSY script");
+
+    waiter.abort();
+
+    let queue = format!("distlock:{{{}}}:queue", scene.key);
+    let is_gone = async || !scene.server.run::<bool>(&["EXISTS", &queue]);
+    eventually("the place is given up", SOON, is_gone).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn dropped_detach_whose_request_arrives_late_is_released() {
+    let scene = Scene::new();
+    let client = scene.warm(scene.patient()).await;
+    let guard = client.on(&scene.key).lease(LONG).acquire().await.unwrap();
+    let stuck = scene.proxy.hold_next_request(&call_of(REPLACE));
+    let former = guard.owner().to_owned();
+    tokio::select! {
+        outcome = guard.detach(LONG) => panic!("answered: {outcome:?}"),
+        () = stuck.reached() => {}
+    }
+    let requests = scene.proxy.requests();
+    let replace = requests.iter().find(|it| it.starts_with(&call_of(REPLACE))).unwrap();
+    let detached = replace.split(' ').skip_while(|word| *word != former).nth(1).unwrap();
+    // The driver's releases overtake the request, and find no detached lock.
+    scene.freed().await;
+    client.shutdown(SOON).await.expect("both releases are answered");
+
+    // As the stuck request would have, just before the release of the former owner.
+    assert!(scene.server.run::<bool>(&["SET", &scene.key, detached, "NX", "EX", "60"]));
+
+    scene.freed().await;
 }

@@ -3,8 +3,8 @@
 use distlock::LockErrorKind;
 use futures_util::future::join_all;
 use testkit::scripts::{CONTEND, ISSUE_TOKEN, REPLACE, call_of};
-use testkit::{CommandLog, acquire_command, eventually, patient};
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use testkit::{CommandLog, acquire_command, eventually, patient, woken_within};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{Fault, RESPONSE, Scene};
 use crate::common::{
@@ -253,5 +253,21 @@ async fn waiter_is_woken_though_the_release_within_a_min_hold_was_dropped_halfwa
 
     drop(releasing);
 
-    let _guard = timeout(LONG / 2, waiter).await.expect("it is woken").unwrap().unwrap();
+    let _guard = woken_within(LONG / 2, waiter).await.expect("it is woken").unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn reply_behind_an_unexpected_one_does_not_count() {
+    let scene = Scene::new();
+    let client = scene.patient().connect().await.unwrap();
+    let lock = async |key| client.on(key).acquire().await.unwrap();
+    // The server learns the script.
+    lock("warm").await.fencing_token().await.unwrap();
+    let (first, second) = (lock("first").await, lock("second").await);
+    // Two replies to one request.
+    scene.proxy.answer_next(&call_of(ISSUE_TOKEN), "#t\r\n:7");
+
+    let (_, token) = tokio::join!(biased; first.fencing_token(), second.fencing_token());
+
+    assert!(!token.is_ok_and(|token| token.get() == 7), "it is the reply to another request");
 }
