@@ -1,0 +1,233 @@
+//! Each fault at each request of common calls, alone and with a second fault or a cancellation.
+//!
+//! Every run must keep two promises: a holder believes in no more time than the store has for it, and
+//! nothing stays in the store once the calls have ended and the network works again.
+
+use std::future::pending;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::Duration;
+
+use distlock::__simulator::ClientSnapshot;
+use distlock::settings::Release;
+use distlock::{LockClient, LockKey, LockRequest};
+use futures_util::future::join_all;
+use tokio::time::sleep;
+
+use crate::network::{Fault, Network, Request, play};
+use crate::{KEY, LEASE, RETRIED, key, ms, seconds};
+
+// A call may fail under a fault, so these tests ignore its outcome. `sweep` checks that the calls reach
+// the store.
+
+#[test]
+fn call_that_awaits_its_release() {
+    sweep(async |_, client| work(client.lock(key())).await);
+}
+
+#[test]
+fn calls_that_release_in_the_background() {
+    sweep(async |_, client| {
+        for _ in 0..2 {
+            work(client.lock(key()).release(Release::Background)).await;
+        }
+    });
+}
+
+#[test]
+fn try_lock_whose_guard_is_dropped() {
+    sweep(async |_, client| drop(client.lock(key()).try_acquire().await));
+}
+
+#[test]
+fn hold_that_is_renewed_and_extended() {
+    sweep(async |_, client| {
+        let Ok(guard) = client.lock(key()).acquire().await else { return };
+        sleep(LEASE / 2).await;
+        drop(guard.extend(2 * LEASE).await);
+        drop(guard.release().await);
+    });
+}
+
+#[test]
+fn hold_with_min_hold() {
+    sweep(async |_, client| work(client.lock(key()).min_hold(seconds(1))).await);
+}
+
+#[test]
+fn call_that_waits_for_another_process() {
+    sweep(async |network, client| behind_another(network, work(client.lock(key()))).await);
+}
+
+#[test]
+fn call_that_waits_for_a_lock_with_a_token() {
+    sweep(async |network, client| {
+        behind_another(network, work(client.lock(key()).fencing())).await
+    });
+}
+
+#[test]
+fn call_that_gives_up() {
+    sweep(async |network, client| {
+        behind_another(network, work(client.lock(key()).wait(ms(100)))).await;
+    });
+}
+
+#[test]
+fn lock_that_passes_to_a_waiter_with_a_longer_lease() {
+    sweep(async |_, client| {
+        join_all([LEASE, 2 * LEASE].map(|lease| work(client.lock(key()).lease(lease)))).await;
+    });
+}
+
+#[test]
+fn readers_that_come_in_together() {
+    sweep(async |network, client| {
+        let readers = join_all([(); 2].map(|()| work(client.lock(key()).shared())));
+        behind_another(network, readers).await;
+    });
+}
+
+#[test]
+fn reader_beside_a_writer() {
+    sweep(async |_, client| {
+        tokio::join!(biased; work(client.lock(key()).shared()), work(client.lock(key())));
+    });
+}
+
+#[test]
+fn call_with_several_keys() {
+    sweep(async |_, client| work(client.lock_all([LockKey::literal(FIRST_KEY), key()])).await);
+}
+
+#[test]
+fn detach() {
+    sweep(async |network, client| {
+        let Ok(guard) = client.lock(key()).acquire().await else { return };
+        let Ok(detached) = guard.detach(LEASE).await else { return };
+        drop(network.other().attach(&detached).await.expect("the lock is detached"));
+    });
+}
+
+#[test]
+fn attach() {
+    sweep(async |network, client| {
+        let guard = network.other().lock(key()).acquire().await.unwrap();
+        let detached = guard.detach(2 * LEASE).await.unwrap();
+        let (attaching, network) = (client.attach(&detached), network.clone());
+        // Unless this call gets the lock, it must stay detached, and another process frees it.
+        tokio::spawn(async move {
+            network.calm_for(LATE).await;
+            drop(network.other().attach(&detached).await);
+        });
+        drop(attaching.await);
+    });
+}
+
+async fn work(request: LockRequest) {
+    drop(request.run(async |_| sleep(ms(10)).await).await);
+}
+
+/// Runs `calls` while another process holds the key for a moment.
+async fn behind_another(network: &Network, calls: impl Future) {
+    let guard = network.other().lock(key()).acquire().await.unwrap();
+    tokio::spawn(async move {
+        sleep(ms(300)).await;
+        drop(guard);
+    });
+    calls.await;
+}
+
+/// What happens in a run. Requests are numbered from the first one of the calls.
+#[derive(Clone, Debug, Default)]
+struct Run {
+    faults: Vec<(usize, Fault)>,
+    /// The calls are dropped when this request has been sent.
+    cancels_at: Option<usize>,
+}
+
+fn sweep(calls: impl AsyncFn(&Network, &LockClient)) {
+    let check = |run: Run| {
+        let checking = AssertUnwindSafe(|| play(async |network| run.check(&network, &calls).await));
+        catch_unwind(checking).unwrap_or_else(|_| panic!("failed in {run:?}"))
+    };
+    let requests = check(Run::default());
+    assert!(requests >= 2, "the calls acquire and release");
+    for at in 0..requests {
+        let cancelled = Run { faults: Vec::new(), cancels_at: Some(at) };
+        for later in at + 1..check(cancelled.clone()) {
+            for second in SECOND_FAULTS {
+                check(Run { faults: vec![(later, second)], ..cancelled.clone() });
+            }
+        }
+        for first in FAULTS {
+            let struck = Run { faults: vec![(at, first)], cancels_at: None };
+            for later in (at..check(struck.clone())).take(NEARBY) {
+                check(Run { cancels_at: Some(later), ..struck.clone() });
+                for second in SECOND_FAULTS.into_iter().filter(|_| later > at) {
+                    check(Run { faults: vec![(at, first), (later, second)], cancels_at: None });
+                }
+            }
+        }
+    }
+}
+
+impl Run {
+    /// Returns how many requests were sent.
+    async fn check(&self, network: &Network, calls: impl AsyncFn(&Network, &LockClient)) -> usize {
+        let client = network.client().await;
+        let before = network.requests().len();
+        for (at, fault) in &self.faults {
+            network.strike(Request::Number(before + at), *fault);
+        }
+        let cancellation = async {
+            let Some(at) = self.cancels_at else { return pending().await };
+            network.sent(Request::Number(before + at)).await;
+        };
+        tokio::select! {
+            biased;
+            () = cancellation => {}
+            () = expect_no_false_belief(network, &client) => {}
+            () = calls(network, &client) => {}
+        }
+
+        // A release that has found no lock is repeated after at most the time that has passed since.
+        network.calm_for(LATE + RETRIED).await;
+
+        let requests = network.requests().split_off(before);
+        assert!(!network.is_in_use(KEY) && !network.is_in_use(FIRST_KEY), "left by {requests:?}");
+        assert!(ClientSnapshot::of(&client).is_quiet, "a shutdown would wait, after {requests:?}");
+        requests.len()
+    }
+}
+
+/// Compares the holds of `client` with the store, shortly after each reply.
+async fn expect_no_false_belief(network: &Network, client: &LockClient) {
+    loop {
+        network.replied().await;
+        sleep(ms(1)).await;
+        for (key, owner, believed) in ClientSnapshot::of(client).holds {
+            let (holders, _) = network.store().__look(&key);
+            let is_true = holders.iter().any(|it| it.0 == owner && it.1 >= believed);
+            assert!(is_true, "{owner} believes in {believed:?}, and the store has {holders:?}");
+        }
+    }
+}
+
+/// Sorts before [`KEY`].
+const FIRST_KEY: &str = "customer";
+
+const LATE: Duration = seconds(2);
+const FAULTS: [Fault; 7] = [
+    Fault::Late(LATE),
+    Fault::Lost,
+    Fault::Outage(seconds(1)),
+    Fault::ReplyLost,
+    Fault::Slow(seconds(1)),
+    Fault::SlowReply(seconds(1)),
+    Fault::Stuck(LATE),
+];
+const SECOND_FAULTS: [Fault; 2] = [Fault::Lost, Fault::Late(seconds(1))];
+
+/// A second fault strikes one of so many requests from the first fault on. Later ones are mostly
+/// repetitions of a release.
+const NEARBY: usize = 4;

@@ -1,0 +1,77 @@
+//! `detach`, `attach` and `force_unlock`, which change the owner of a lock.
+
+use tokio::time::{Instant, sleep};
+
+use crate::network::{Fault, play};
+use crate::{KEY, LEASE, REPEATED, RETRIED, key, seconds};
+
+#[test]
+fn detached_lock_stays_for_the_rest_of_its_min_hold() {
+    play(async |network| {
+        let guard = network.client().await.lock(key()).min_hold(LEASE).acquire().await.unwrap();
+
+        guard.detach(seconds(1)).await.unwrap();
+
+        sleep(LEASE - seconds(1)).await;
+        assert!(network.is_in_use(KEY));
+    });
+}
+
+#[test]
+fn failed_attach_gives_the_lock_back_once_the_store_is_reachable() {
+    play(async |network| {
+        let guard = network.other().lock(key()).acquire().await.unwrap();
+        let detached = guard.detach(LEASE).await.unwrap();
+        let client = network.builder().fencing().wait(seconds(1)).connect().await.unwrap();
+        network.next("issue_token", Fault::Outage(seconds(5)));
+
+        client.attach(&detached).await.unwrap_err();
+
+        network.calm_for(RETRIED).await;
+        drop(network.other().attach(&detached).await.unwrap());
+    });
+}
+
+#[test]
+fn waiter_learns_that_attach_has_cut_the_time_of_the_lock() {
+    play(async |network| {
+        let guard = network.other().lock(key()).acquire().await.unwrap();
+        let detached = guard.detach(LEASE).await.unwrap();
+        let waiter = tokio::spawn(network.other().lock(key()).acquire());
+        let client = network.builder().lease(seconds(1)).connect().await.unwrap();
+
+        let _guard = client.attach(&detached).await.unwrap();
+        network.outage(LEASE);
+
+        let start = Instant::now();
+        drop(waiter.await.unwrap().unwrap());
+        assert!(start.elapsed() < seconds(2), "{:?}", start.elapsed());
+    });
+}
+
+#[test]
+fn forced_unlock_whose_release_is_lost_frees_the_key() {
+    play(async |network| {
+        let client = network.builder().claim_lease(seconds(10)).connect().await.unwrap();
+        let _guard = network.other().lock(key()).acquire().await.unwrap();
+        network.next("release", Fault::Lost);
+
+        client.force_unlock(key()).await.unwrap_err();
+
+        network.expect_free_after(RETRIED).await;
+    });
+}
+
+/// The retry finds the key free. The first request then arrives, and takes the lock of the next holder.
+#[test]
+fn forced_unlock_that_arrives_late_leaves_no_lock() {
+    play(async |network| {
+        let client = network.builder().claim_lease(seconds(10)).connect().await.unwrap();
+        network.next("replace", Fault::Late(seconds(5)));
+
+        assert!(!client.force_unlock(key()).await.unwrap().was_held());
+
+        let _guard = network.other().lock(key()).acquire().await.unwrap();
+        network.expect_free_after(REPEATED).await;
+    });
+}

@@ -1,0 +1,58 @@
+//! Wake-ups that no timer repeats, or only after seconds.
+
+use futures_util::FutureExt;
+use tokio::time::{Instant, sleep};
+
+use crate::network::{Fault, Request, play};
+use crate::{LEASE, key, ms, seconds};
+
+#[test]
+fn try_lock_is_woken_by_the_answer_to_a_release_that_it_has_overtaken() {
+    play(async |network| {
+        let client = network.client().await;
+        let guard = client.lock(key()).acquire().await.unwrap();
+        // Without an open connection, the release is left to the driver.
+        network.outage(ms(0));
+        network.next("release", Fault::Slow(ms(50)));
+        drop(guard);
+
+        assert!(client.lock(key()).try_acquire().await.unwrap().is_some());
+    });
+}
+
+#[test]
+fn shutdown_is_woken_when_a_contender_that_has_sent_nothing_is_given_up() {
+    play(async |network| {
+        let client = network.client().await;
+        network.outage(LEASE);
+        let mut waiter = Box::pin(client.lock(key()).acquire());
+        tokio::select! {
+            biased;
+            outcome = &mut waiter => panic!("it does not wait: {outcome:?}"),
+            () = sleep(seconds(3)) => drop(waiter),
+        }
+        let start = Instant::now();
+
+        client.shutdown(LEASE).await.unwrap();
+
+        assert!(start.elapsed() < ms(10), "{:?}", start.elapsed());
+    });
+}
+
+/// The waiter expects the lock to last for its lease. The request that marks it as resting arrives late,
+/// so the key still rests when the release is retried after the end of `min_hold`.
+#[test]
+fn waiter_is_woken_by_a_release_that_is_retried_after_min_hold() {
+    play(async |network| {
+        let client = network.client().await;
+        let guard = client.lock(key()).min_hold(seconds(3)).acquire().await.unwrap();
+        let waiter = tokio::spawn(network.other().lock(key()).acquire());
+        network.next("replace", Fault::Late(ms(2_500)));
+        let (start, sent) = (Instant::now(), network.sent(Request::Named("replace")));
+
+        tokio::join!(guard.release().map(Result::unwrap), sent.map(|()| network.outage(ms(3_100))));
+
+        drop(waiter.await.unwrap().unwrap());
+        assert!(start.elapsed() < seconds(6), "{:?}", start.elapsed());
+    });
+}
