@@ -161,3 +161,29 @@ async fn sleep_until(client: &ClientState, time: Timestamp) {
         tokio::time::sleep(time.since(client.now())).await;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::protocol::releases::Release;
+    use crate::{LockClient, LockKey};
+
+    /// The driver of the memory store is a task of the caller's runtime, and is dropped with that runtime.
+    #[tokio::test]
+    async fn requests_of_a_dropped_driver_are_due_again() {
+        let guard = LockClient::in_memory().lock(LockKey::literal("k")).acquire().await.unwrap();
+        let hold = guard.into_entries().into_hold().unwrap();
+        let (client, lock) = (hold.client(), hold.lease().lock().clone());
+        let release = Release::of_unanswered(lock, Duration::from_secs(10), None, client.now());
+        client.table().releases.add(release);
+        let location = DriverLocation::Runtime(Handle::current().id());
+        let mut driver = Driver { client: Arc::clone(client), location, is_registered: true };
+        assert_eq!(driver.plan(0).0.releases.len(), 1);
+
+        drop(driver);
+
+        assert_eq!(client.table().releases.next_due(), Timestamp::ZERO);
+    }
+}

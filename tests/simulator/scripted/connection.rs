@@ -67,7 +67,7 @@ impl Connection {
             }
             Some(Fault::Slow(time)) => there = time,
             Some(Fault::SlowReply(time)) => back = time,
-            Some(Fault::Outage(_) | Fault::ReplyLost) | None => {}
+            Some(Fault::Outage(_) | Fault::ReplyLost | Fault::Unsent) | None => {}
         }
         let arrive = move |connection: Arc<Self>| {
             execute();
@@ -133,9 +133,13 @@ impl Line for Connection {
     ) -> BoxFuture<'static, io::Result<()>> {
         let (reply, replied) = oneshot::channel();
         if let Some(this) = self.this.upgrade().filter(|_| self.is_open()) {
+            let fault = self.network.meet(name);
+            if fault == Some(Fault::Unsent) {
+                return Box::pin(async { Err(io::ErrorKind::BrokenPipe.into()) });
+            }
             self.state().unanswered += 1;
             Arc::clone(&this).carry(
-                self.network.meet(name),
+                fault,
                 execute,
                 Box::new(move || {
                     this.state().unanswered -= 1;

@@ -38,6 +38,8 @@ pub(crate) enum Fault {
     /// Like `Late`, but the connection is silent for half a second before it breaks. The requests that
     /// are sent meanwhile are lost.
     Stuck(Duration),
+    /// The request fails in the poll that sends it, and the connection stays open.
+    Unsent,
 }
 
 /// Selects a request.
@@ -204,7 +206,7 @@ impl Network {
 impl Fault {
     fn length(self) -> Duration {
         match self {
-            Self::Lost | Self::ReplyLost => Duration::ZERO,
+            Self::Lost | Self::ReplyLost | Self::Unsent => Duration::ZERO,
             Self::Late(time)
             | Self::Outage(time)
             | Self::Slow(time)

@@ -5,6 +5,7 @@ use std::pin::pin;
 use distlock::LockKey;
 use distlock::settings::Release;
 use futures_util::FutureExt;
+use futures_util::future::try_join_all;
 use tokio::time::sleep;
 
 use crate::network::{Fault, Request, play};
@@ -13,11 +14,11 @@ use crate::{KEY, LEASE, REPEATED, RETRIED, key, ms, seconds};
 #[test]
 fn release_that_fails_immediately_is_retried() {
     play(async |network| {
-        let guard = network.other().lock(key()).acquire().await.unwrap();
-        network.store().go_down();
+        let client = network.client().await;
+        let guard = client.lock(key()).acquire().await.unwrap();
+        network.next("release", Fault::Unsent);
 
         drop(guard);
-        network.store().come_up();
 
         network.expect_free_after(RETRIED).await;
     });
@@ -134,5 +135,22 @@ fn shutdown_waits_for_a_release_that_has_failed() {
         client.shutdown(LEASE).await.unwrap();
 
         assert!(!network.is_in_use(KEY));
+    });
+}
+
+#[test]
+fn call_with_several_keys_gives_them_back_before_it_queues_for_a_hot_one() {
+    play(async |network| {
+        let (client, keys) = (network.client().await, ["a", "b", "hot"].map(LockKey::literal));
+        let held = keys.clone().map(|key| network.other().lock(key).acquire());
+        let mut guards = try_join_all(held).await.unwrap();
+        let _call = tokio::spawn(client.lock_all(keys.clone()).acquire());
+        sleep(ms(100)).await;
+        let _waiter = tokio::spawn(client.lock(keys[2].clone()).acquire());
+
+        drop(guards.remove(0));
+
+        sleep(ms(100)).await;
+        assert!(!network.is_in_use("a"));
     });
 }
