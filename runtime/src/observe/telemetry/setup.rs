@@ -13,7 +13,6 @@ pub(crate) fn ignored_parameters(address: &str, names: &str) {
     );
 }
 
-/// A PostgreSQL URL selects a schema, as those of tenants do, and nothing keeps their keys apart.
 /// Logs a mistake in the URL, and returns its text for the command, which has no log.
 pub(crate) fn unreadable_timeout(address: &str) -> &'static str {
     const TEXT: &str = "in the store's URL, connect_timeout is not a duration such as 5s, so it is \
@@ -31,6 +30,7 @@ pub(crate) fn odd_path(address: &str) -> &'static str {
     TEXT
 }
 
+/// A PostgreSQL URL selects a schema, as those of tenants do, and nothing keeps their keys apart.
 pub(crate) fn schema_without_namespace(address: &str) {
     event!(
         WARN,
