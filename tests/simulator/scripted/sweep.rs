@@ -61,7 +61,7 @@ fn call_that_waits_for_another_process() {
 #[test]
 fn call_that_waits_for_a_lock_with_a_token() {
     sweep(async |network, client| {
-        behind_another(network, work(client.lock(key()).fencing())).await
+        behind_another(network, work(client.lock(key()).fencing())).await;
     });
 }
 
@@ -145,9 +145,9 @@ struct Run {
     cancels_at: Option<usize>,
 }
 
-fn sweep(calls: impl AsyncFn(&Network, &LockClient)) {
+fn sweep(calls: impl AsyncFn(&Network, &LockClient) + Copy) {
     let check = |run: Run| {
-        let checking = AssertUnwindSafe(|| play(async |network| run.check(&network, &calls).await));
+        let checking = AssertUnwindSafe(|| play(async |network| run.check(&network, calls).await));
         catch_unwind(checking).unwrap_or_else(|_| panic!("failed in {run:?}"))
     };
     let requests = check(Run::default());
