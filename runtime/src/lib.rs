@@ -1,7 +1,7 @@
 #![doc = include_str!("links.md")]
 #![doc = include_str!("../README.md")]
-// Nightly's next trait solver exceeds the default while it proves that the futures of Sentinel and
-// Cluster are `Send`.
+// Nightly's next trait solver exceeds the default while it proves that the futures of the stores are
+// `Send`.
 #![recursion_limit = "256"]
 // Shows the required feature on each item.
 #![cfg_attr(docsrs, feature(doc_cfg))]
