@@ -148,12 +148,13 @@ impl LockClient {
     /// A waiting call may hold keys that sort before the one that it waits for, and so delay other
     /// callers of those keys. distlock avoids this in the most common case. If other callers in the
     /// same process already wait for one of the keys, the call waits for that key first, without
-    /// holding any other. So a cart that waits for one popular item does not block its other items.
+    /// holding any other. So a call that waits for one popular key does not block its other keys.
     /// The call can still hold earlier keys while it waits if it needs two contended keys, or if
     /// only other processes want the key.
     ///
-    /// A try-lock (`try_acquire`, or `wait = "0s"`) always takes its keys one by one. Taking keys
-    /// one by one costs a round trip for each.
+    /// Once a call that may wait has one key, it tries the remaining keys concurrently. A try-lock
+    /// (`try_acquire`, or `wait = "0s"`) instead takes its keys one by one, which costs a round trip
+    /// for each.
     ///
     /// # Hundreds of keys or more
     ///

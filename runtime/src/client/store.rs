@@ -56,7 +56,7 @@ impl Store {
     }
 
     /// Whether the path of its URL says where the locks are, and has characters that a reader would not
-    /// count as part of it. Somebody who has encoded such a character means it.
+    /// count as part of it. A percent-encoded character is deliberate, so it does not count.
     pub(super) fn has_odd_path(&self) -> bool {
         let Self::Url(url) = self else { return false };
         let Some(url) = StoreUrl::parse(url) else { return false };

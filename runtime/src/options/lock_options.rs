@@ -197,8 +197,8 @@ impl LockOptions {
     /// Defaults to off: one caller holds it.
     ///
     /// Readers can occasionally exclude each other. Suppose that a process asks the store for an
-    /// exclusive lock on behalf of a writer, and that writer times out. If the callers of that
-    /// process keep timing out, the lock may go to one of its readers instead. That is safe, but
+    /// exclusive lock on behalf of a writer, and that writer times out. If waiters in that process
+    /// keep timing out, the lock may go to a reader in that process instead. That is safe, but
     /// other readers must wait until this reader has finished. So never write a reader that can
     /// finish only after another reader has got the lock.
     #[doc(alias("rwlock", "read-write lock"))]

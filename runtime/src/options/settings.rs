@@ -122,8 +122,8 @@ pub(crate) struct Settings {
     /// Whether `min_hold` is that of one key, and another key of the call declares a different one.
     pub(crate) ignores_a_min_hold: bool,
     pairs: Pairs,
-    /// Who has set some of the options: the bits from [`SETS_WAIT`] on. They share a byte to keep the
-    /// type small.
+    /// Flags, from [`SETS_WAIT`] on, that record where `wait` and `strict` were set, and whether the
+    /// settings are fixed. They share a byte to keep the type small.
     marks: u8,
     /// Whether nothing was set since the last [`check`](Self::check): most calls use their client's
     /// defaults.

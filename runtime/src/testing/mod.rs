@@ -26,8 +26,8 @@ mod case;
 ///
 /// # How the calls are interleaved
 ///
-/// A *step* is the code between two `.await`s that have to wait. Within a round, each case pauses
-/// the first call after another of its steps.
+/// A *step* is the code between two `.await`s that have to wait. A *case* is one run of `set_up`,
+/// both calls and `check`. Within a round, each case pauses the first call after a different step.
 ///
 /// - In `LossUnnoticed`, the second call is also paused after each of its own steps, while the
 ///   first call continues. The second call gets higher [fencing tokens](crate::guide::fencing) than
@@ -43,7 +43,8 @@ mod case;
 ///
 /// # Errors
 ///
-/// A case panics. Or a pass would prove nothing, which happens if:
+/// Returns an error if a case panics. Also returns an error if a pass would prove nothing, which
+/// happens if:
 ///
 /// - the first call does not lock with the `LockClient` that it was given, or never waits under its
 ///   lock;

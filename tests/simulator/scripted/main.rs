@@ -17,7 +17,8 @@ use distlock::LockKey;
 
 const KEY: &str = "order";
 
-/// The lease and the `wait` of all clients. It outlasts most faults, so a key that is free was released.
+/// The lease and the `wait` of all clients. It outlasts most faults, so a free key proves a release,
+/// not an expiry.
 const LEASE: Duration = seconds(60);
 
 /// Enough for a failed release to be retried.

@@ -47,7 +47,7 @@ pub(crate) enum Fault {
 pub(crate) enum Request {
     /// The next one with this name, as in `backend/memory/remote.rs`.
     Named(&'static str),
-    /// The one that has so many requests before it.
+    /// The request with this index, counted from 0.
     Number(usize),
 }
 

@@ -1,7 +1,7 @@
 //! Each fault at each request of common calls, alone and with a second fault or a cancellation.
 //!
-//! Every run must keep two promises: a holder believes in no more time than the store has for it, and
-//! nothing stays in the store once the calls have ended and the network works again.
+//! Every run must keep two promises: a holder's deadline is never later than the lock's expiry in the
+//! store, and nothing stays in the store once the calls have ended and the network works again.
 
 use std::future::pending;
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -94,7 +94,8 @@ fn with_client(pem: Pem, chain: PemFile, key: PemFile) -> Result<Pem, String> {
     Ok(Pem { client: Some(read()?), ask_client: Some(Arc::new(move || Ok(read()?))), ..pem })
 }
 
-/// What a URL that asks for TLS needs. It ends its message, where the command replaces it.
+/// What a URL that asks for TLS needs. This text must come last in an error, because the `distlock`
+/// command replaces it with its own advice.
 pub const TLS_FEATURES: &str = "the feature \"tls-aws-lc-rs\" or \"tls-ring\" of distlock: \
     choose the provider that your program already has (see cargo tree), because a second one makes \
     rustls's ClientConfig::builder() panic";

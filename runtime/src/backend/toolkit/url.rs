@@ -298,8 +298,8 @@ impl fmt::Debug for StoreUrl {
 }
 
 impl Parameter {
-    /// Whether the name is only a name. If the `=` is lost, it includes the value, as in
-    /// `password:secret`. An `=` may still follow, as part of a password.
+    /// Whether the parameter's name is safe to show. If the `=` is lost, the name includes the value,
+    /// as in `password:secret`. An `=` may still follow, as part of a password.
     fn is_well_formed(&self) -> bool {
         let name = self.name.to_ascii_lowercase();
         let is_word = name.chars().all(|sign| sign.is_ascii_alphanumeric() || "_-.".contains(sign));

@@ -452,7 +452,8 @@ fn hold_is_not_passed_on_while_a_newer_grant_is_on_offer() {
     assert!(!fixture.waiters.pass_on(&lost, granted(), Timestamp::ZERO));
 }
 
-/// Its poll starts the driver that ends the offer, or renews the hold.
+/// The waiter's next poll starts a new driver. Without a driver, nothing would end the offer or renew
+/// the hold.
 #[test]
 fn waiter_with_an_ended_offer_is_woken_when_the_driver_dies() {
     let (mut fixture, wakes) = (on_offer(granted()), Arc::new(CountingWaker::default()));

@@ -71,7 +71,8 @@ pub(super) async fn introduce(
         if dialect == Dialect::KeysOnly || !answers.lacks_eval() {
             break answers;
         }
-        // Without `EVAL` the permissions have three replies, so this repeats only once.
+        // The loop repeats only once: with this fact, the check of the permissions gets three replies,
+        // and `lacks_eval` is true only for two.
         server.learn(Fact::LacksEval);
     };
     note_facts(server, &answers, address);
