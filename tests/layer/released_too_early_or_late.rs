@@ -143,6 +143,31 @@ on_basic_stores! {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn body_that_ends_or_fails_is_dropped_while_its_lock_is_valid() {
+    struct Owned(LockClient);
+    impl Drop for Owned {
+        fn drop(&mut self) {
+            assert_eq!(self.0.held().holders().len(), 1, "the hold has ended first");
+        }
+    }
+    for last in [Ok("whole"), Err("broken")] {
+        let locks = LockClient::in_memory();
+        let layer = LockLayer::new(&locks, "stock").hold(Hold::UntilBodyEnd);
+        let handler = async move || {
+            let owned = Owned(locks);
+            Body::from_stream(tokio_stream::once(last).map(move |data| {
+                let _owned = &owned;
+                data
+            }))
+        };
+        let app = Router::new().route("/", on_post(handler).layer(layer));
+        let body = app.oneshot(post("/")).await.unwrap().into_body();
+
+        assert_eq!(body.collect().await.is_ok(), last.is_ok());
+    }
+}
+
 /// The body may own what the lock protects, such as a transaction.
 #[tokio::test(start_paused = true)]
 async fn interrupted_body_is_dropped_before_its_lock_is_released() {

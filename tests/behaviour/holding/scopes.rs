@@ -3,13 +3,14 @@
 use std::future::pending;
 use std::sync::mpsc;
 
+use distlock::settings::OnLost;
 use distlock::tasks::{LockScope, finish};
 use distlock::{LockClient, LockErrorKind};
 use futures_util::FutureExt;
-use testkit::Store;
+use testkit::{Store, woken_within};
 use tokio::time::{sleep, timeout};
 
-use crate::common::{Inside, LockText, literal, ms, poll_once};
+use crate::common::{Inside, LONG, LockText, literal, ms, poll_once};
 
 async fn call(client: &LockClient, key: &str) -> Result<(), LockErrorKind> {
     client.on(key).run(|_| async {}).await.map_err(|error| error.kind())
@@ -171,4 +172,18 @@ async fn max_hold_of_a_nested_call_limits_the_calls_inside_it() {
     let remaining = client.on("k").run(|_| nested()).await.unwrap().unwrap().unwrap();
 
     assert_eq!(remaining, max_hold);
+}
+
+/// Only the locked function has chosen to run on without its lock.
+#[tokio::test(start_paused = true)]
+async fn instrumented_task_is_stopped_by_a_loss_that_is_only_signalled() {
+    let store = Store::memory();
+    let spawn = async |_| Some(tokio::spawn(LockScope::current().instrument(pending::<()>())));
+    let task = store.client().on("k").on_lost(OnLost::Signal).run(spawn).await.unwrap().unwrap();
+    sleep(ms(1)).await;
+
+    store.remove("k").await;
+
+    let error = woken_within(LONG, task).await.expect("it is stopped").unwrap().unwrap_err();
+    assert_eq!(error.kind(), LockErrorKind::Lost { completed: false });
 }

@@ -24,6 +24,20 @@ fn release_that_fails_immediately_is_retried() {
     });
 }
 
+/// The client of another process bypasses the network, so the store answers within the poll.
+#[test]
+fn release_that_a_store_in_memory_refuses_is_retried() {
+    play(async |network| {
+        let guard = network.other().lock(key()).acquire().await.unwrap();
+        network.store().go_down();
+
+        drop(guard);
+        network.store().come_up();
+
+        network.expect_free_after(RETRIED).await;
+    });
+}
+
 /// The answer on a newer connection would prove nothing about the acquire.
 #[test]
 fn late_acquire_is_released_though_another_call_has_reconnected() {

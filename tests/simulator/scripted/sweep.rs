@@ -1,7 +1,9 @@
-//! Each fault at each request of common calls, alone and with a second fault or a cancellation.
+//! Each fault at each request of common calls: alone, with a second fault, with a cancellation, and with a
+//! shutdown.
 //!
-//! Every run must keep two promises: a holder's deadline is never later than the lock's expiry in the
-//! store, and nothing stays in the store once the calls have ended and the network works again.
+//! Every run must keep three promises. A holder's deadline is never later than the lock's expiry in the
+//! store. A call that may wait is served soon after the faults. And nothing stays in the store once the
+//! calls have ended and the network works again.
 
 use std::future::pending;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -9,15 +11,12 @@ use std::time::Duration;
 
 use distlock::__simulator::ClientSnapshot;
 use distlock::settings::Release;
-use distlock::{LockClient, LockKey, LockRequest};
-use futures_util::future::join_all;
-use tokio::time::sleep;
+use distlock::{LockClient, LockErrorKind, LockKey, LockRequest};
+use futures_util::future::{join, join_all};
+use tokio::time::{Instant, sleep};
 
 use crate::network::{Fault, Network, Request, play};
 use crate::{KEY, LEASE, RETRIED, key, ms, seconds};
-
-// A call may fail under a fault, so these tests ignore its outcome. `sweep` checks that the calls reach
-// the store.
 
 #[test]
 fn call_that_awaits_its_release() {
@@ -50,7 +49,7 @@ fn hold_that_is_renewed_and_extended() {
 
 #[test]
 fn hold_with_min_hold() {
-    sweep(async |_, client| work(client.lock(key()).min_hold(seconds(1))).await);
+    sweep(async |_, client| work(client.lock(key()).min_hold(seconds(1)).wait(LEASE)).await);
 }
 
 #[test]
@@ -68,7 +67,8 @@ fn call_that_waits_for_a_lock_with_a_token() {
 #[test]
 fn call_that_gives_up() {
     sweep(async |network, client| {
-        behind_another(network, work(client.lock(key()).wait(ms(100)))).await;
+        let call = client.lock(key()).wait(ms(100)).run(async |_| ());
+        behind_another(network, call).await;
     });
 }
 
@@ -123,8 +123,13 @@ fn attach() {
     });
 }
 
+/// Makes a call that must be served before its next poll of the store, unless a shutdown refuses it.
 async fn work(request: LockRequest) {
-    drop(request.run(async |_| sleep(ms(10)).await).await);
+    let start = Instant::now();
+    if let Err(error) = request.run(async |_| sleep(ms(10)).await).await {
+        assert_eq!(error.kind(), LockErrorKind::ShutDown, "{error}");
+    }
+    assert!(start.elapsed() < 3 * LATE, "the call took {:?}", start.elapsed());
 }
 
 /// Runs `calls` while another process holds the key for a moment.
@@ -143,6 +148,8 @@ struct Run {
     faults: Vec<(usize, Fault)>,
     /// The calls are dropped when this request has been sent.
     cancels_at: Option<usize>,
+    /// The `LockClient` is shut down when this request has been sent.
+    shuts_down_at: Option<usize>,
 }
 
 fn sweep(calls: impl AsyncFn(&Network, &LockClient) + Copy) {
@@ -153,18 +160,20 @@ fn sweep(calls: impl AsyncFn(&Network, &LockClient) + Copy) {
     let requests = check(Run::default());
     assert!(requests >= 2, "the calls acquire and release");
     for at in 0..requests {
-        let cancelled = Run { faults: Vec::new(), cancels_at: Some(at) };
+        check(Run { shuts_down_at: Some(at), ..Run::default() });
+        let cancelled = Run { cancels_at: Some(at), ..Run::default() };
         for later in at + 1..check(cancelled.clone()) {
             for second in SECOND_FAULTS {
                 check(Run { faults: vec![(later, second)], ..cancelled.clone() });
             }
         }
         for first in FAULTS {
-            let struck = Run { faults: vec![(at, first)], cancels_at: None };
+            let struck = Run { faults: vec![(at, first)], ..Run::default() };
+            check(Run { shuts_down_at: Some(at), ..struck.clone() });
             for later in (at..check(struck.clone())).take(NEARBY) {
                 check(Run { cancels_at: Some(later), ..struck.clone() });
                 for second in SECOND_FAULTS.into_iter().filter(|_| later > at) {
-                    check(Run { faults: vec![(at, first), (later, second)], cancels_at: None });
+                    check(Run { faults: vec![(at, first), (later, second)], ..Run::default() });
                 }
             }
         }
@@ -179,15 +188,23 @@ impl Run {
         for (at, fault) in &self.faults {
             network.strike(Request::Number(before + at), *fault);
         }
-        let cancellation = async {
-            let Some(at) = self.cancels_at else { return pending().await };
+        let sent = async |at: Option<usize>| {
+            let Some(at) = at else { return pending().await };
             network.sent(Request::Number(before + at)).await;
+        };
+        let shutdown = async {
+            if self.shuts_down_at.is_some() {
+                sent(self.shuts_down_at).await;
+                let start = Instant::now();
+                client.shutdown(2 * LEASE).await.unwrap();
+                assert!(start.elapsed() < LEASE, "the shutdown was not woken");
+            }
         };
         tokio::select! {
             biased;
-            () = cancellation => {}
+            () = sent(self.cancels_at) => {}
             () = expect_no_false_belief(network, &client) => {}
-            () = calls(network, &client) => {}
+            _ = join(shutdown, calls(network, &client)) => {}
         }
 
         // A release that has found no lock is repeated after at most the time that has passed since.

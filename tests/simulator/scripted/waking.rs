@@ -1,5 +1,6 @@
 //! Wake-ups that no timer repeats, or only after seconds.
 
+use distlock::LockErrorKind;
 use futures_util::FutureExt;
 use tokio::time::{Instant, sleep};
 
@@ -17,6 +18,35 @@ fn try_lock_is_woken_by_the_answer_to_a_release_that_it_has_overtaken() {
         drop(guard);
 
         assert!(client.lock(key()).try_acquire().await.unwrap().is_some());
+    });
+}
+
+#[test]
+fn try_lock_is_woken_by_the_answer_to_the_release_of_a_dropped_call() {
+    play(async |network| {
+        let client = network.client().await;
+        let [mut dropped, mut next] = [(); 2].map(|()| Box::pin(client.lock(key()).try_acquire()));
+        assert!(
+            dropped.as_mut().now_or_never().is_none() && next.as_mut().now_or_never().is_none()
+        );
+        network.next("release", Fault::SlowReply(ms(50)));
+        drop(dropped);
+
+        assert!(next.await.unwrap().is_some());
+    });
+}
+
+#[test]
+fn shutdown_refuses_a_caller_whose_first_request_is_in_flight() {
+    play(async |network| {
+        let _held = network.other().lock(key()).acquire().await.unwrap();
+        let client = network.client().await;
+
+        let (call, shutdown) =
+            tokio::join!(biased; client.lock(key()).acquire(), client.shutdown(seconds(1)));
+
+        assert_eq!(call.unwrap_err().kind(), LockErrorKind::ShutDown);
+        shutdown.unwrap();
     });
 }
 

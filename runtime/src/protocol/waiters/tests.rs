@@ -478,3 +478,15 @@ fn waiter_that_has_missed_an_offer_is_first_again_once_it_is_polled() {
 
     assert!(fixture.served([2, 0].into_iter()).into_keys().eq([0]));
 }
+
+/// The message about a release may get lost, and the contender would not ask again before it is too late.
+#[test]
+fn short_wait_that_joins_a_queued_contender_is_heeded() {
+    let (mut fixture, until) = (Fixture::of([Exclusive]), Timestamp::ZERO + LEASE / 3);
+    fixture.queued();
+    assert!(fixture.waiters.next_due() > until);
+
+    fixture.come_with(WaitSettings { until: Some(until), ..SETTINGS });
+
+    assert!(fixture.waiters.next_due() < until);
+}
