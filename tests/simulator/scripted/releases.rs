@@ -55,6 +55,21 @@ fn late_acquire_is_released_though_another_call_has_reconnected() {
     });
 }
 
+/// The acquire arrives more than a lease after it has failed, but less than a lease after the release.
+#[test]
+fn late_acquire_is_released_for_a_whole_lease_after_its_hold() {
+    play(async |network| {
+        let client = network.client().await;
+        network.next("acquire", Fault::Late(LEASE * 5 / 4));
+        let guard = client.lock(key()).acquire().await.unwrap();
+        sleep(LEASE * 3 / 4).await;
+
+        drop(guard);
+
+        network.expect_free_after(REPEATED).await;
+    });
+}
+
 #[test]
 fn release_is_retried_for_the_lease_of_the_last_renewal() {
     play(async |network| {

@@ -222,14 +222,14 @@ fn unanswered_release_is_retried_for_a_whole_lease_however_old_a_doubt_is() {
 }
 
 #[test]
-fn answered_release_is_repeated_until_the_doubt_has_expired_and_no_longer() {
+fn answered_release_is_repeated_only_if_it_begins_in_doubt() {
     for reply in [Released::Freed, Released::Gone, Released::Taken].map(Ok) {
         for now in around_the_end() {
             for release in after_a_doubt(now) {
                 let times = sends(release, now, &reply);
 
-                let without_doubt = times.iter().filter(|time| **time >= END).count();
-                assert_eq!(without_doubt, 1, "{reply:?} at {times:?}");
+                let last = if now < END { now + LEASE } else { now };
+                assert_eq!(times.last(), Some(&last), "{reply:?} at {times:?}");
             }
         }
     }
@@ -240,7 +240,6 @@ fn reply_to_the_caller_settles_nothing_that_was_in_doubt_when_the_caller_sent_it
     let [release, _] = after_a_doubt(Timestamp::ZERO);
     let mut releases = Releases::new();
     let id = releases.add_sent(release, Timestamp::ZERO);
-    assert_eq!(sent(&mut releases, END), Some(id));
 
     releases.answered_directly(id, &Ok(Released::Gone), END);
 
