@@ -330,7 +330,7 @@ fn not_a_url(text: &str) -> LockError {
         }
         _ => SCHEMES,
     };
-    LockError::config(format!("the store's address (the setting url) is not a URL: {advice}"))
+    LockError::config(format!("url, the address of the store, is not a URL: {advice}"))
 }
 
 /// Wraps `backend` so that its locks stay free for `moment` after each release.
