@@ -348,6 +348,13 @@ mod tests {
     }
 
     #[test]
+    fn holder_that_looks_late_is_told_of_max_hold_not_of_the_lease() {
+        let lease = lease(Some(LEASE / 2));
+
+        assert_eq!(lease.over_at(Timestamp::ZERO + 2 * LEASE), Some(HoldEnd::Lost(Loss::Limit)));
+    }
+
+    #[test]
     fn end_wakes_all_who_wait_for_it() {
         let lease = lease(None);
         let waiting = [lease.ended(), lease.ended()];

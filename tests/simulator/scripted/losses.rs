@@ -1,0 +1,43 @@
+//! Holds that are about to expire, or have expired.
+
+use distlock::LockKey;
+use tokio::time::sleep;
+
+use crate::network::{Fault, play};
+use crate::{KEY, LEASE, key, seconds};
+
+#[test]
+fn expired_hold_whose_guard_is_kept_refuses_no_try_lock() {
+    play(async |network| {
+        let client = network.client().await;
+        let expired = client.lock(key()).acquire().await.unwrap();
+        network.outage(LEASE);
+
+        network.calm_for(seconds(1)).await;
+
+        assert!(expired.is_lost());
+        assert!(client.lock(key()).try_acquire().await.unwrap().is_some());
+    });
+}
+
+/// The late reply to an earlier renewal shows that the driver's connection is slow, not dead. So the
+/// renewal of the key is repeated on the callers' connection, about 40 s after its grant.
+#[test]
+fn renewal_that_overtakes_a_slow_one_counts_from_its_send() {
+    play(async |network| {
+        let client = network.builder().response_timeout(LEASE).connect().await.unwrap();
+        let earlier = client.lock(LockKey::literal("earlier")).acquire().await.unwrap();
+        sleep(seconds(1)).await;
+        let guard = client.lock(key()).acquire().await.unwrap();
+        for delay in [12, 30, 2] {
+            network.next("renew", Fault::SlowReply(seconds(delay)));
+        }
+
+        sleep(seconds(32)).await;
+        drop(earlier);
+        sleep(seconds(11)).await;
+
+        let (holders, _) = network.store().__look(KEY);
+        assert!((LEASE - seconds(5)..=holders[0].1).contains(&guard.remaining()));
+    });
+}
