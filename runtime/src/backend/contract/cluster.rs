@@ -5,7 +5,7 @@ use std::ops::Deref;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use testkit::{Cluster, RedisServer};
+use testkit::{Cluster, RedisServer, is_redis_6};
 
 use super::server::patient;
 use super::{CLAIM, TestStore};
@@ -71,7 +71,7 @@ impl TestStore for Visit {
     fn listeners(&self) -> Option<usize> {
         let mut names = HashSet::new();
         for node in self.nodes() {
-            for kind in ["CHANNELS", "SHARDCHANNELS"] {
+            for kind in ["CHANNELS"].into_iter().chain((!is_redis_6()).then_some("SHARDCHANNELS")) {
                 let channels: Vec<String> = node.run(&["PUBSUB", kind]);
                 // Only the channels for grants, whose names have more parts.
                 let channels = channels.iter().filter(|name| name.matches(':').count() > 1);

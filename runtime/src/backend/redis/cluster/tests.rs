@@ -187,7 +187,10 @@ async fn a_subscription_whose_slot_moves_away_is_told_as_an_interruption() {
     cluster.nodes()[0].run::<()>(&words);
     set(1, "NODE", &ids[1]);
     set(0, "NODE", &ids[1]);
-    contender.hears(Heard::Interrupted).await;
+    // The channels of Redis 6 belong to no slot, so their subscriptions stay.
+    if !testkit::is_redis_6() {
+        contender.hears(Heard::Interrupted).await;
+    }
     // The contender keeps its place, and subscribes at the slot's new node.
     assert!(matches!(contender.contend(&second).await, Contended::Queued { ahead: 0, .. }));
     let released = contender.channel().release(&first, CLAIM).await.unwrap();
@@ -206,11 +209,11 @@ async fn subscriptions_end_when_nobody_waits_any_more() {
     let [first, second] = ["first", "second"].map(|owner| lock_at(0, owner));
     hold(contender.channel(), &first).await;
     let channels = || -> usize {
-        let of = |node: &RedisServer| node.run::<Vec<String>>(&["PUBSUB", "SHARDCHANNELS"]).len();
-        cluster.nodes().iter().map(of).sum()
+        let of = |node: &RedisServer| node.try_run::<Vec<String>>(&["PUBSUB", "SHARDCHANNELS"]);
+        cluster.nodes().iter().flat_map(of).flatten().count()
     };
     assert!(matches!(contender.contend(&second).await, Contended::Queued { .. }));
-    assert!(channels() > 0);
+    assert_eq!(channels() > 0, !testkit::is_redis_6(), "only Redis 6 has no shard channels");
 
     eventually("all are gone", || channels() == 0).await;
 

@@ -137,6 +137,11 @@ fn a_worker_that_is_blocked_holds_up_no_acquire_of_another_one() {
         let blocking = tokio::spawn(poll_fn(move |context| {
             if let Some(blocked) = blocked.take() {
                 assert!(acquires.iter_mut().all(|it| it.as_mut().poll(context).is_pending()));
+                if testkit::is_redis_6() {
+                    // It has no batches, so the last task woken here is that of the connection, which
+                    // tokio would keep for this worker.
+                    tokio::spawn(async {});
+                }
                 blocked.send(()).unwrap();
                 // Block until the other acquire is answered, or the test has failed.
                 let _ = unblocked.recv();

@@ -57,9 +57,18 @@ async fn a_server_that_is_old_in_the_rehearsal_is_asked_by_script_from_the_start
 }
 
 /// The URL of a proxy that rejects `SET` with `NX` and `GET` like Redis before 7, for the keys with
-/// this prefix.
+/// this prefix. For other keys it accepts that command, also in front of Redis 6.
 fn old_for(server: &RedisServer, prefix: &'static str) -> String {
-    let is_old = move |words: &[String]| words[0] == "SET" && words[1].starts_with(prefix);
-    let answer = move |words: &mut Vec<_>| is_old(words).then(|| "-ERR syntax error".to_owned());
+    const SET_NX_GET: &str = "local holder = redis.call('GET', KEYS[1]) \
+        redis.call('SET', KEYS[1], ARGV[1], 'NX', 'PX', 30000) return holder";
+    let answer = move |words: &mut Vec<String>| {
+        if words[0] == "SET" && words[1].starts_with(prefix) {
+            return Some("-ERR syntax error".to_owned());
+        }
+        if words[0] == "SET" && testkit::is_redis_6() {
+            *words = ["EVAL", SET_NX_GET, "1", &words[1], &words[2]].map(str::to_owned).into();
+        }
+        None
+    };
     Imitation::of_requests(server.address(), answer).url()
 }

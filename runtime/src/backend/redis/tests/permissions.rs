@@ -190,7 +190,11 @@ async fn several_at_once(channel: &dyn Channel) {
 async fn none_of_the_documented_commands_can_be_spared() {
     let all = documented("locks");
     // The permissions that the manual lists as optional.
-    let spared = ["+hello", "+info", "+mget", "+publish", "+subscribe", "+script|load"];
+    let mut spared = vec!["+hello", "+info", "+mget", "+publish", "+subscribe", "+script|load"];
+    if testkit::is_redis_6() {
+        // It issues tokens by a script, not by a transaction.
+        spared.extend(["+multi", "+exec"]);
+    }
     let server = RedisServer::start();
     // A script fails at the first command that it may not run.
     let needed = all.iter().filter(|word| word.starts_with('+') && !spared.contains(word));
