@@ -75,6 +75,9 @@ impl TestStore for Visit {
                 let channels: Vec<String> = node.run(&["PUBSUB", kind]);
                 // Only the channels for grants, whose names have more parts.
                 let channels = channels.iter().filter(|name| name.matches(':').count() > 1);
+                // On Redis 6, such a name ends with the node's address instead of the client's name.
+                let address = format!(":{}", node.address());
+                let channels = channels.map(|name| name.trim_end_matches(&address));
                 names.extend(channels.map(|name| name[name.rfind(':').unwrap()..].to_owned()));
             }
         }

@@ -187,8 +187,13 @@ async fn a_subscription_whose_slot_moves_away_is_told_as_an_interruption() {
     cluster.nodes()[0].run::<()>(&words);
     set(1, "NODE", &ids[1]);
     set(0, "NODE", &ids[1]);
-    // The channels of Redis 6 belong to no slot, so their subscriptions stay.
-    if !testkit::is_redis_6() {
+    if testkit::is_redis_6() {
+        // Its channels belong to no slot, so nothing is told. The contender polls until its client has
+        // learnt of the move.
+        let is_queued =
+            async || matches!(contender.contend(&second).await, Contended::Queued { .. });
+        testkit::eventually("it subscribes again", Duration::from_secs(20), is_queued).await;
+    } else {
         contender.hears(Heard::Interrupted).await;
     }
     // The contender keeps its place, and subscribes at the slot's new node.
