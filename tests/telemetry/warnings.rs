@@ -108,16 +108,33 @@ async fn release_that_finds_the_lock_gone_is_told() {
     let server = RedisServer::start();
     let client = LockClient::builder().url(server.url()).build().unwrap();
     for release in [Release::Await, Release::Background] {
-        let key = unique_key("gone");
-        let request = client.lock(LockKey::literal(key.clone())).release(release);
-        let take_away = |_| async { run(&server, &["SET", &key, "intruder"]).await };
-        request.run(take_away).await.unwrap();
-
-        eventually("it is told", Duration::from_secs(20), async || !about(&key).is_empty()).await;
-        let told = about(&key);
-        assert_eq!(told.len(), 1, "{told:?}");
-        assert!(told[0].contains("the lock was already lost when it was released"), "{told:?}");
+        expect_loss_told_at_release(async |key| {
+            let request = client.lock(LockKey::literal(key.to_owned())).release(release);
+            let take_away = |_| async { run(&server, &["SET", key, "intruder"]).await };
+            request.run(take_away).await.unwrap();
+        })
+        .await;
     }
+}
+
+/// Has a lock taken away and released, and expects one warning about that.
+///
+/// If the reply takes 100 ms, as on a busy machine, the driver sends the release too. A missing lock then
+/// proves no loss, and nothing is logged. So this tries further keys until one is reported.
+async fn expect_loss_told_at_release(lose_and_release: impl AsyncFn(&str)) {
+    let (mut keys, mut told) = (Vec::new(), None);
+    eventually("it is told", Duration::from_secs(20), async || {
+        // The last character keeps one key from being the beginning of another.
+        let key = unique_key("gone") + ".";
+        lose_and_release(&key).await;
+        keys.push(key);
+        told = keys.iter().map(|key| about(key)).find(|told| !told.is_empty());
+        told.is_some()
+    })
+    .await;
+    let told = told.unwrap();
+    assert_eq!(told.len(), 1, "{told:?}");
+    assert!(told[0].contains("the lock was already lost when it was released"), "{told:?}");
 }
 
 /// No call is left that could report the failed release.
@@ -132,16 +149,15 @@ async fn failed_release_of_a_dropped_guard_is_told() {
     let client = LockClient::builder().url(server.url()).lease(lease).build().unwrap();
     let acquire =
         async |key: &str| client.lock(LockKey::literal(key.to_owned())).acquire().await.unwrap();
-    let [taken, unanswered] = ["taken", "unanswered"].map(unique_key);
+    let unanswered = unique_key("unanswered");
 
-    // Use a long lease, so that no renewal finds the intruder first.
-    let guard =
-        client.lock(LockKey::literal(taken.clone())).lease(30 * lease).acquire().await.unwrap();
-    run(&server, &["SET", &taken, "intruder"]).await;
-    drop(guard);
-    eventually("it is told", Duration::from_secs(20), async || !about(&taken).is_empty()).await;
-    let told = about(&taken);
-    assert!(told[0].contains("the lock was already lost when it was released"), "{told:?}");
+    expect_loss_told_at_release(async |key| {
+        // Use a long lease, so that no renewal finds the intruder first.
+        let request = client.lock(LockKey::literal(key.to_owned())).lease(30 * lease);
+        let _guard = request.acquire().await.unwrap();
+        run(&server, &["SET", key, "intruder"]).await;
+    })
+    .await;
 
     let guard = acquire(&unanswered).await;
     server.kill();
