@@ -1,7 +1,7 @@
 //! Redis answers with errors.
 
 use distlock::LockErrorKind;
-use testkit::{CommandLog, acquire_command};
+use testkit::{CommandLog, acquire_command, acquire_of};
 use tokio::time::Instant;
 
 use super::Scene;
@@ -23,7 +23,7 @@ async fn refusals_that_pass_are_outwaited() {
         "-TRYAGAIN Multiple keys request during rehashing of slot",
     ] {
         let start = Instant::now();
-        scene.proxy.answer_next(acquire_command(), answer);
+        scene.proxy.answer_next(&acquire_of(&scene.key), answer);
         scene.proxy.answer_next("EVALSHA", answer);
 
         let guard = client.on(&scene.key).wait(LONG).acquire().await.unwrap();
@@ -33,7 +33,7 @@ async fn refusals_that_pass_are_outwaited() {
         scene.freed().await;
 
         // A single try fails at once, unless the error means that the master has moved.
-        scene.proxy.answer_next(acquire_command(), answer);
+        scene.proxy.answer_next(&acquire_of(&scene.key), answer);
         let tried = client.on(&scene.key).try_acquire().await;
         if ["-LOADING", "-MASTERDOWN", "-READONLY"].iter().any(|code| answer.starts_with(code)) {
             tried.unwrap().expect("it is free").release().await.unwrap();
