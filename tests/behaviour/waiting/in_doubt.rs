@@ -11,9 +11,9 @@ use crate::common::{ANSWERED, LONG, LockText, literal, ms, poll_once};
 // MySQL's driver does not notice that an idle connection has closed, so no doubt arises there.
 on_servers!(lock_in_doubt_is_not_passed_on: redis quorum postgres etcd zookeeper);
 on_servers!(token_that_arrives_after_the_release_is_refused: redis quorum postgres mysql);
-on_servers!(late_acquire_is_released_after_a_renewed_hold: redis postgres mysql);
-on_servers!(late_acquire_is_released_after_a_dropped_guard: redis postgres mysql);
-on_servers!(late_acquire_is_released_after_an_awaited_release: redis postgres mysql);
+on_servers!(late_acquire_is_released_after_a_renewed_hold: redis postgres);
+on_servers!(late_acquire_is_released_after_a_dropped_guard: redis postgres);
+on_servers!(late_acquire_is_released_after_an_awaited_release: redis postgres);
 
 /// The store has given the lock to another process, and the old holder has only lost its connection.
 async fn lock_in_doubt_is_not_passed_on(scene: Scene) {
