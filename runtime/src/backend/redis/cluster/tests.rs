@@ -168,7 +168,8 @@ async fn an_acquire_that_waits_for_its_node_is_not_sent_behind_its_release() {
 #[tokio::test]
 async fn a_subscription_whose_slot_moves_away_is_told_as_an_interruption() {
     let cluster = Visit::of_new_cluster();
-    let contender = Contender::on(Arc::new(cluster.backend())).await;
+    let backend = Arc::new(cluster.backend());
+    let mut contender = Contender::on(Arc::clone(&backend) as _).await;
     let [first, second] = ["first", "second"].map(|owner| lock_at(0, owner));
     hold(contender.channel(), &first).await;
     assert!(matches!(contender.contend(&second).await, Contended::Queued { .. }));
@@ -188,11 +189,11 @@ async fn a_subscription_whose_slot_moves_away_is_told_as_an_interruption() {
     set(1, "NODE", &ids[1]);
     set(0, "NODE", &ids[1]);
     if testkit::is_redis_6() {
-        // Its channels belong to no slot, so nothing is told. The contender polls until its client has
-        // learnt of the move.
-        let is_queued =
-            async || matches!(contender.contend(&second).await, Contended::Queued { .. });
-        testkit::eventually("it subscribes again", Duration::from_secs(20), is_queued).await;
+        // Its subscriptions belong to no slot, so nothing is told. The next poll is redirected, and
+        // the backend learns of the move. The driver then replaces its outdated channel, as we do.
+        contender.contend(&second).await;
+        eventually("the channel is outdated", || !contender.channel().is_open()).await;
+        contender = Contender::on(backend).await;
     } else {
         contender.hears(Heard::Interrupted).await;
     }
