@@ -311,9 +311,10 @@ impl HoldState {
         self.granted
     }
 
-    /// Whether the current server has confirmed the hold, as far as is known.
+    /// Whether the current server has confirmed the hold, as far as is known. A failed renewal counts
+    /// as a doubt, because ZooKeeper reports a lost connection only once it has a new one.
     pub(crate) fn is_sure(&self) -> bool {
-        self.doubted_at <= self.granted.sent_at
+        self.failures == 0 && self.doubted_at <= self.granted.sent_at
     }
 
     pub(crate) fn deadline(&self) -> Timestamp {
@@ -491,6 +492,20 @@ mod tests {
         assert_eq!(hold.step(at(4_002)), HoldStep::Renew);
         hold.renewed(at(4_002), LEASE);
         assert_eq!(hold.next_step(), at(4_002) + LEASE / 3);
+    }
+
+    #[test]
+    fn doubt_and_failure_each_leave_a_hold_unsure_until_its_next_renewal() {
+        for trouble in [HoldState::doubt, HoldState::failed] {
+            let mut hold = hold_from(at(0), None);
+            assert!(hold.is_sure());
+
+            trouble(&mut hold, at(100));
+            assert!(!hold.is_sure());
+
+            hold.renewed(at(200), LEASE);
+            assert!(hold.is_sure());
+        }
     }
 
     /// The longest outage that a hold survives if it begins just before a renewal is due, and the

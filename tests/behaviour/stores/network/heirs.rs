@@ -1,14 +1,16 @@
-//! A waiter of the holder's process does not inherit a longer lease that is still being asked for. No
-//! renewal would shorten it, so the lock would stay for that long if the waiter died.
+//! What a waiter of the holder's process must not inherit.
+//!
+//! One is a longer lease that is still being asked for. No renewal would shorten it, so the lock would
+//! stay for that long if the waiter died. The other is a lock that the store has failed to confirm.
 
 use distlock::{HeldLock, LockClient, LockGuard};
-use testkit::eventually;
+use testkit::{eventually, scripts};
 use tokio::runtime::Builder;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::Instant;
 
 use super::Scene;
-use crate::common::{LONG, LockText, SOON, poll_once, queued_at};
+use crate::common::{LONG, LockText, SOON, ms, poll_once, queued_at};
 
 async fn holding(scene: &Scene) -> (LockClient, LockGuard) {
     let client = scene.warm(scene.patient().lease(LONG).local_handoff(10, 10 * LONG)).await;
@@ -83,4 +85,25 @@ async fn min_hold_of_a_nested_call_that_was_given_up() {
     reply.open();
     let _heir = heir.await.unwrap();
     assert!(has_own_lease(&scene).await);
+}
+
+/// No connection closes here, so the failed renewal is the only sign of trouble.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lock_whose_last_renewal_failed() {
+    let scene = Scene::new();
+    let (client, guard) = holding(&scene).await;
+    scene.proxy.answer_all(&scripts::call_of(scripts::RENEW), "-BUSY script");
+    // An inherited lock is renewed soon, while most of its lease is left.
+    let guard = hand_over(&client, guard).await.await.unwrap();
+    let has_failed = async || client.stats().locks.iter().any(|it| it.failed_renewals > 0);
+    eventually("a renewal has failed", LONG, has_failed).await;
+    scene.server.run::<()>(&["DEL", &scene.key]);
+    let _holder = scene.direct().on(&scene.key).acquire().await.unwrap();
+    let mut waiter = Box::pin(client.on(&scene.key).wait(ms(500)).acquire());
+    assert!(poll_once(waiter.as_mut()).await.is_pending());
+    assert!(!guard.is_lost());
+
+    drop(guard);
+
+    assert!(waiter.await.is_err(), "two holders");
 }
