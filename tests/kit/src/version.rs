@@ -5,15 +5,17 @@ use std::sync::OnceLock;
 
 use super::scripts::{ACQUIRE, call_of};
 
-/// The command by which the library takes a free lock on the installed server: Redis 7 and Valkey need
-/// no script for it.
+/// The first words of the request by which the library takes a free lock on the installed server. Redis 7
+/// and Valkey need no script for it.
 pub fn acquire_command() -> &'static str {
-    if is_redis_6() { "EVALSHA" } else { "SET" }
+    static SCRIPT_CALL: OnceLock<String> = OnceLock::new();
+    if is_redis_6() { SCRIPT_CALL.get_or_init(|| call_of(ACQUIRE)) } else { "SET" }
 }
 
-/// The first words of the request by which the library takes the free lock of `key`.
+/// As [`acquire_command`], up to and including `key`.
 pub fn acquire_of(key: &str) -> String {
-    if is_redis_6() { format!("{} 1 {key}", call_of(ACQUIRE)) } else { format!("SET {key}") }
+    let count_of_keys = if is_redis_6() { " 1" } else { "" };
+    format!("{}{count_of_keys} {key}", acquire_command())
 }
 
 /// A setting with which the installed server refuses new locks while its value is 1, and the code of
