@@ -85,6 +85,8 @@ async fn late_acquire_is_released_after(scene: Scene, end: impl AsyncFnOnce(Lock
     // Otherwise a repeated release could remove the late lock before this test has seen it.
     front.refuse();
     front.cut();
+    // This round trip also lets the server finish any release that it has already received.
+    assert!(!is_held().await);
 
     stuck.heal();
     eventually("the acquire has arrived", LONG, is_held).await;

@@ -61,9 +61,11 @@ async fn carry(
         }
     };
     tokio::select! {
-        () = carry => {}
+        // The cut comes first. Otherwise a proxy that runs late could still forward data after it.
+        biased;
         // The handle outlives its connections, so this waits for a cut and nothing else.
         _ = state.wait_for(|state| state.cuts != cuts) => {}
+        () = carry => {}
     }
     if shared.state().cuts != cuts && shared.state().reset {
         let _ = client.set_zero_linger();
