@@ -67,7 +67,7 @@ pub(crate) enum Trust {
     Doubted,
 }
 
-/// What a client learns of a server. Only the facts about messages are ever revised.
+/// What a client learns of a server. Only `HangsUp` and the facts about messages are ever revised.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Fact {
     /// It takes writes and replicates those of other servers.
@@ -82,6 +82,8 @@ pub(crate) enum Fact {
     Clustered,
     /// It has refused a script that uses keys without declaring them, or would not isolate it.
     DeclaresKeys,
+    /// It hung up on the `HELLO` of the latest connection, as twemproxy does.
+    HangsUp,
     /// A `HELLO` reply did not say whether it is a primary.
     HidesRole,
     /// `EVAL` is disabled, so a script must be loaded and then called by its hash.
@@ -255,9 +257,14 @@ impl Server {
     /// Any proxy counts, since it may get more servers later, or route by the prefix of a key.
     /// Without `EVAL`, the probe for several servers cannot run, so whatever may be a proxy counts.
     pub(crate) fn may_be_sharded(&self) -> bool {
-        self.is(Fact::Proxied)
+        self.is_proxied()
             || self.is(Fact::Sharded)
             || self.is(Fact::LacksEval) && self.may_be_proxy()
+    }
+
+    /// Whether the server has behaved like a proxy.
+    pub(crate) fn is_proxied(&self) -> bool {
+        self.is(Fact::Proxied) || self.is(Fact::HangsUp)
     }
 
     /// Whether the address may be that of a proxy. A cluster and sentinels name the servers themselves.

@@ -8,7 +8,7 @@ use testkit::{Keyless, Proxy, RedisServer, ShardingProxy, eventually, patient, u
 use tokio::time::sleep;
 
 use super::{assert_locks_at, refusal_of, sentinel_of, serve_all_slots, while_held};
-use crate::common::{LONG, LockText, PAST_ONE_LEASE, RENEWED, queued_at};
+use crate::common::{LONG, LockText, PAST_ONE_LEASE, RENEWED, literal, queued_at};
 
 async fn many_locks_hold_and_leave_nothing(keyless: Keyless, scheme: &str) {
     let proxy = ShardingProxy::start(keyless, None);
@@ -54,7 +54,7 @@ async fn shared_locks_hold_through_a_proxy_and_pass_to_a_waiter() {
     let [readers, writer] =
         [(); 2].map(|()| patient(format!("redis://{}", proxy.address())).build().unwrap());
     let keys: Vec<_> = (0..16).map(|number| format!("list:{}", number / 2)).collect();
-    let calls = keys.iter().map(|key| readers.on(key).shared().lease(RENEWED).acquire());
+    let calls = keys.iter().map(|key| readers.on(key).shared().lease(RENEWED).wait(LONG).acquire());
     let guards: Vec<_> = join_all(calls).await.into_iter().map(Result::unwrap).collect();
     let waiter = tokio::spawn(writer.on(&keys[0]).wait(LONG).acquire());
     queued_at(proxy.server_of(&keys[0]), &keys[0], 1).await;
@@ -134,6 +134,29 @@ async fn server_that_hangs_up_once_is_not_taken_for_a_proxy() {
     locks.on(&unique_key("once")).acquire().await.unwrap().release().await.unwrap();
     eventually("the client listens", LONG, async || {
         !server.run::<Vec<String>>(&["PUBSUB", "CHANNELS"]).is_empty()
+    })
+    .await;
+}
+
+/// As in a failover.
+#[tokio::test]
+async fn server_that_hangs_up_twice_is_taken_for_a_proxy_only_on_that_connection() {
+    let server = RedisServer::start();
+    let proxy = Proxy::start(server.address());
+    proxy.cut_at_next_request("HELLO 3");
+    proxy.cut_at_next_request("HELLO 2");
+
+    let locks = patient(proxy.url()).wait(LONG).connect().await.unwrap();
+
+    assert!(proxy.requests().iter().any(|request| request == "HELLO 2"));
+    assert_ne!(server.run::<Vec<String>>(&["PUBSUB", "CHANNELS"]), [""; 0], "it does not listen");
+    let keys = ["first", "second"].map(literal);
+    let _guard = locks.lock_all(keys).lease(10 * LONG).acquire().await.unwrap();
+    // After a lost connection, all renewals are due together.
+    proxy.cut();
+    eventually("one script renews both locks, which no proxy would get", LONG, async || {
+        let has_both = |it: &String| it.contains(" first ") && it.contains(" second ");
+        proxy.requests().iter().any(has_both)
     })
     .await;
 }

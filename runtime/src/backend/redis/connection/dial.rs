@@ -1,6 +1,6 @@
 //! Connects to a server and authenticates, in the dialect that it or a proxy in front of it speaks.
 
-use std::collections::HashMap;
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use redis::aio::{AsyncPushSender, MultiplexedConnection};
@@ -18,8 +18,9 @@ use crate::util::mutex::Mutex;
 #[derive(Clone, Debug)]
 pub(crate) struct Dialer {
     pub(crate) sockets: Sockets,
-    /// The addresses that do not speak RESP3.
-    dialects: Arc<Mutex<HashMap<String, Dialect>>>,
+    /// The addresses that have answered `HELLO 3` with an error. Hanging up is not remembered: a
+    /// server in a failover does that too, so each connection finds out for itself.
+    without_resp3: Arc<Mutex<HashSet<String>>>,
 }
 
 /// How much of the protocol an address speaks.
@@ -47,7 +48,7 @@ pub(crate) type Pushes = Option<Arc<dyn AsyncPushSender>>;
 
 impl Dialer {
     pub(crate) fn new(sockets: Sockets) -> Self {
-        Self { sockets, dialects: Arc::default() }
+        Self { sockets, without_resp3: Arc::default() }
     }
 
     /// Connects and authenticates.
@@ -68,7 +69,8 @@ impl Dialer {
     /// Connects in the best dialect that the address is not known to refuse.
     async fn negotiate(&self, info: &ConnectionInfo, pushes: Pushes) -> RedisResult<Dialed> {
         let address = info.addr().to_string();
-        let known = self.dialects.lock().get(&address).copied().unwrap_or(Dialect::Resp3);
+        let lacks_resp3 = self.without_resp3.lock().contains(&address);
+        let known = if lacks_resp3 { Dialect::Resp2 } else { Dialect::Resp3 };
         let login = Login::of(info.redis_settings());
         let socket = self.sockets.open(info).await?;
         let error = match begin(socket, known, login, pushes.clone()).await {
@@ -92,7 +94,9 @@ impl Dialer {
             }
             dialed => dialed?,
         };
-        self.dialects.lock().insert(address, dialect);
+        if dialect == Dialect::Resp2 {
+            self.without_resp3.lock().insert(address);
+        }
         Ok(dialed)
     }
 
@@ -103,7 +107,7 @@ impl Dialer {
     }
 
     /// Whether a connection that works ends at `HELLO`. A server that restarts, or a load balancer
-    /// without one, ends connections too, and must not be taken for such a proxy from then on.
+    /// without one, ends connections too, and must not be taken for such a proxy.
     async fn hangs_up_on_hello(&self, info: &ConnectionInfo) -> bool {
         let Ok(socket) = self.sockets.open(info).await else { return false };
         let Ok(mut dialed) = begin(socket, Dialect::Resp2, None, None).await else {

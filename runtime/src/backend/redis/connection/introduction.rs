@@ -55,16 +55,12 @@ pub(super) async fn introduce(
     found: &FoundServer,
 ) -> StoreResult<ServerRole> {
     let (address, dialect) = (&found.address, dialed.dialect);
-    if dialect != Dialect::Resp3 {
+    server.revise(Fact::HangsUp, dialect == Dialect::KeysOnly);
+    if dialect == Dialect::Resp2 {
         server.learn(Fact::Proxied);
     }
     let answers = loop {
-        let asked = Questions::new(server, found, dialect);
-        if asked.pipeline.is_empty() {
-            // The `redis` crate refuses to send that.
-            return Ok(ServerRole::Primary);
-        }
-        let answers = asked.send(dialed, found).await?;
+        let answers = Questions::new(server, found, dialect).send(dialed, found).await?;
         if check_server(server, &answers, found)? == ServerRole::Replica {
             return Ok(ServerRole::Replica);
         }
@@ -126,10 +122,12 @@ fn check_server(
 fn note_facts(server: &Server, answers: &Answers, address: &Arc<str>) {
     let (greeting, sharding) = (&answers.greeting, answers.to(&answers.asked.sharding));
     server.greeted(greeting);
-    if !greeting.has_role {
+    // These facts last, so they must not follow from a `HELLO` that was never sent.
+    let has_greeted = !answers.asked.hello.is_empty();
+    if has_greeted && !greeting.has_role {
         server.learn(Fact::HidesRole);
     }
-    if !greeting.is_familiar || sharding::has_own_rules(sharding) {
+    if has_greeted && !greeting.is_familiar || sharding::has_own_rules(sharding) {
         server.learn(Fact::Proxied);
     }
     if sharding::is_sharded(sharding) {
@@ -180,7 +178,10 @@ async fn check_permissions(
     }
     server.revise(Fact::CannotPublish, permissions.denies("publish"));
     server.revise(Fact::CannotPublishSharded, permissions.denies("spublish"));
-    server.note_permissions(address);
+    // Without `HELLO`, some settings were not asked for. The next connection may be able to ask.
+    if dialed.dialect != Dialect::KeysOnly {
+        server.note_permissions(address);
+    }
     Ok(ServerRole::Primary)
 }
 
@@ -208,7 +209,8 @@ impl Questions {
         let settings = found.info.redis_settings();
         let (takes_any, is_resp3) = (dialect != Dialect::KeysOnly, dialect == Dialect::Resp3);
         // Once per address: after a failover the new server may have other permissions and settings.
-        let is_first = server.wants_permissions(&found.address);
+        // Without `HELLO` each time, since only the check of the permissions detects a replica then.
+        let is_first = server.wants_permissions(&found.address) || !takes_any;
         // Other users are asked once their permissions are known, so that `ACL LOG` stays empty.
         let is_default_user = settings.username().is_none_or(|user| user == DEFAULT_USER);
         let wants_replicas = is_first && is_default_user && minds_replicas(server, dialect);

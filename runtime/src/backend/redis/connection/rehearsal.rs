@@ -123,7 +123,7 @@ fn pipeline_of(commands: Vec<Cmd>) -> Pipeline {
 fn refused(server: &Server, address: &str, fault: &str) -> Verdict {
     let hint = "; a proxy must keep requests in order, so twemproxy needs server_connections: 1, \
                 with which all clients of that pool share one connection to each server";
-    let hint = if server.is(Fact::Proxied) { hint } else { "" };
+    let hint = if server.is_proxied() { hint } else { "" };
     let text = format!("redis at {address} cannot keep a lock: in the self-test it {fault}{hint}");
     Verdict::Refused(StoreError::permanent(text))
 }
