@@ -22,6 +22,7 @@
 //! | a failover forgot the lock | `replicas`, `sentinel` |
 //! | a node of a quorum forgot the lock | `quorum::hold_outlasts_nodes_that_restart_without_data` |
 //! | a release removed the next holder's lock | `loss::lost_lock_does_not_touch_the_next_holder`, `network::releases::late_release_does_not_touch_the_next_holder_of_the_same_client` |
+//! | a damaged message was taken for the reply to a request | `subscriber::separation` |
 //! | time was read in one step and written in another | in memory both happen under one mutex |
 //!
 //! | a lock that stays taken, because | tried by |

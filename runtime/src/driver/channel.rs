@@ -2,11 +2,11 @@
 //! lost.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::backend::{Channel, StoreError, StoreResult, StoreWarning};
+use crate::backend::{Channel, StoreError, StoreResult};
 use crate::observe::telemetry;
 use crate::state::ClientState;
+use crate::util::mutex::Mutex;
 use crate::util::pool::Pool;
 
 /// The channel for the driver's requests.
@@ -14,8 +14,15 @@ use crate::util::pool::Pool;
 pub(super) struct DriverChannel {
     /// Holds at most one channel.
     pool: Arc<Pool<(), Arc<dyn Channel>, StoreError>>,
-    /// Whether the warning that the store announces no grants has been logged.
-    logged_unannounced: AtomicBool,
+    /// What the table last learnt about the channel.
+    noted: Mutex<Option<Hears>>,
+}
+
+/// The messages that arrive on a channel.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Hears {
+    grants: bool,
+    roll_calls: bool,
 }
 
 impl DriverChannel {
@@ -25,12 +32,12 @@ impl DriverChannel {
         self: &Arc<Self>,
         client: &Arc<ClientState>,
     ) -> StoreResult<Arc<dyn Channel>> {
-        let (this, client) = (Arc::clone(self), Arc::clone(client));
-        let open = || Box::pin(this.open(client)) as _;
-        self.pool
-            .get_or_open((), open)
-            .await
-            .unwrap_or_else(|| Err(StoreError::transient("the runtime shut down while connecting")))
+        let open = || Box::pin(Arc::clone(self).open(Arc::clone(client))) as _;
+        let ended = || Err(StoreError::transient("the runtime shut down while connecting"));
+        let channel = self.pool.get_or_open((), open).await.unwrap_or_else(ended)?;
+        // An open channel can gain its subscription late, or lose those of some of its nodes.
+        self.note_messages(client, &channel);
+        Ok(channel)
     }
 
     /// The channel, if it is open.
@@ -40,27 +47,31 @@ impl DriverChannel {
 
     async fn open(self: Arc<Self>, client: Arc<ClientState>) -> StoreResult<Arc<dyn Channel>> {
         let opened = client.backend.open_listening(Arc::<ClientState>::downgrade(&client)).await;
-        let warnings = client.backend.take_warnings();
-        warnings.iter().for_each(telemetry::store_warning);
+        client.backend.take_warnings().iter().for_each(telemetry::store_warning);
         let channel = opened?;
         client.channels.set_driver(&channel);
-        let announced = channel.delivers_events();
-        // The general warning would blame a missing permission.
-        let is_explained =
-            warnings.iter().any(|it| matches!(it, StoreWarning::TooFullToSubscribe { .. }));
-        if !announced
-            && !is_explained
+        // This warning blames a missing permission, so it must not follow one with another cause.
+        if !channel.delivers_events()
             && client.capabilities.has_queue
-            && !self.logged_unannounced.swap(true, Ordering::Relaxed)
+            && client.channels.note_polling_explained()
         {
             telemetry::unannounced();
         }
-        let admin = Arc::clone(&channel).into_admin();
-        let answers = admin.is_some_and(|it| it.roll_call().is_some_and(|it| it.hears_calls()));
-        client.update(|table| {
-            table.note_channel(announced, answers);
-            client.instance.set_answers_roll_calls(answers);
-        });
+        self.note_messages(&client, &channel);
         Ok(channel)
+    }
+
+    /// Records in the table which messages arrive on `channel`, if that has changed.
+    fn note_messages(&self, client: &Arc<ClientState>, channel: &Arc<dyn Channel>) {
+        let admin = Arc::clone(channel).into_admin();
+        let roll_calls = admin.is_some_and(|it| it.roll_call().is_some_and(|it| it.hears_calls()));
+        let hears = Hears { grants: channel.delivers_events(), roll_calls };
+        let before = self.noted.lock().replace(hears);
+        if before != Some(hears) {
+            client.update(|table| {
+                table.note_channel(hears.grants, hears.roll_calls);
+                client.instance.set_answers_roll_calls(hears.roll_calls);
+            });
+        }
     }
 }

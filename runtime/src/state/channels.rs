@@ -1,7 +1,7 @@
 //! The channels that a client has open, on which one request can be tried when another has failed.
 
 use std::future::pending;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use tokio::runtime::Handle;
 
@@ -14,6 +14,8 @@ pub(crate) struct Channels {
     runtimes: Mutex<Vec<Handle>>,
     /// The channel that the driver has opened last.
     driver: Mutex<Option<Weak<dyn Channel>>>,
+    /// Set once a warning has said why the driver's channel delivers no events.
+    polling_explained: OnceLock<()>,
 }
 
 impl Channels {
@@ -34,6 +36,11 @@ impl Channels {
 
     pub(crate) fn set_driver(&self, channel: &Arc<dyn Channel>) {
         *self.driver.lock() = Some(Arc::downgrade(channel));
+    }
+
+    /// Records that a warning says why waiters poll. Returns whether it is the first such warning.
+    pub(crate) fn note_polling_explained(&self) -> bool {
+        self.polling_explained.set(()).is_ok()
     }
 
     /// The driver's channel, if it is open.

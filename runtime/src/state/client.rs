@@ -354,6 +354,11 @@ impl Events for ClientState {
         Some(self)
     }
 
+    fn cannot_subscribe(&self, error: &StoreError) {
+        self.channels.note_polling_explained();
+        telemetry::subscription_failed(&error.message);
+    }
+
     fn interrupted(&self) {
         let now = self.now();
         self.on_event(|table| table.interrupted(now));

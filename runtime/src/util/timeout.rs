@@ -19,7 +19,6 @@ use super::clock::{Clock, Timestamp};
 #[allow(dead_code, reason = "for the stores that have servers")]
 pub(crate) struct LastReply {
     at: AtomicU64,
-    before: AtomicU64,
 }
 
 #[allow(dead_code, reason = "for the stores that have servers")]
@@ -27,13 +26,8 @@ impl LastReply {
     /// Records a reply, and returns the time.
     pub(crate) fn note(&self) -> Timestamp {
         let now = Clock::Boot.now();
-        self.before.store(self.at.swap(now.as_nanos(), Ordering::Relaxed), Ordering::Relaxed);
+        self.at.store(now.as_nanos(), Ordering::Relaxed);
         now
-    }
-
-    /// Takes back the last note: what has arrived was no reply.
-    pub(crate) fn retract(&self) {
-        self.at.store(self.before.load(Ordering::Relaxed), Ordering::Relaxed);
     }
 
     /// Awaits a `request` of another crate, which does not show its round trips: each reply wakes it.

@@ -1,6 +1,6 @@
 //! What is particular to one store, and its faults.
 //!
-//! `network`, `server`, `wire` and `write_pause` are of Redis.
+//! `network`, `server`, `subscriber`, `wire` and `write_pause` are of Redis.
 
 mod cluster;
 #[cfg(feature = "etcd")]
@@ -19,6 +19,7 @@ mod redis_as_run;
 mod replicas;
 mod sentinel;
 mod server;
+mod subscriber;
 mod wire;
 mod write_pause;
 #[cfg(feature = "zookeeper")]

@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 use super::eventually::unique_key;
 use super::redis_server::RedisServer;
 
-/// A log of the commands that clients send to a server. Commands inside scripts are left out.
+/// A log of the commands that clients send to a server. Commands inside scripts are left out, and so
+/// are the heartbeats of subscribers, which can fall between any two marks.
 ///
 /// It lasts until it is dropped or the server ends. Its methods block for about a round trip and need
 /// no async runtime.
@@ -48,7 +49,9 @@ impl CommandLog {
             // Invalid UTF-8 would silently end the log, but `MONITOR` escapes its output.
             let mut line = String::new();
             while lines.read_line(&mut line).is_ok_and(|length| length > 0) {
-                if let Some(command) = command_of_client(line.trim_end()) {
+                if let Some(command) = command_of_client(line.trim_end())
+                    && !is_heartbeat(&command)
+                {
                     for_thread.commands().push(command);
                     for_thread.more.notify_all();
                 }
@@ -164,6 +167,11 @@ fn unescape(characters: &mut std::str::Chars<'_>, word: &mut String) {
         Some(other) => word.push(other),
         None => {}
     }
+}
+
+/// A heartbeat subscribes to a single channel or pattern.
+fn is_heartbeat(command: &str) -> bool {
+    matches!(command.split(' ').collect::<Vec<_>>()[..], ["SUBSCRIBE" | "PSUBSCRIBE", _])
 }
 
 fn is_any_mark(command: &str) -> bool {

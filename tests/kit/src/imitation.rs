@@ -24,7 +24,7 @@ impl Imitation {
         upstream: SocketAddr,
         on_request: impl Fn(&mut Vec<String>) -> Option<String> + Send + Sync + 'static,
     ) -> Self {
-        Self::start(upstream, Arc::new(on_request), Arc::new(|frame| frame))
+        Self::start(upstream, Arc::new(on_request), Arc::new(|frame, _| frame))
     }
 
     /// `on_frame` returns what the client gets in place of a reply or a message.
@@ -32,6 +32,16 @@ impl Imitation {
         upstream: SocketAddr,
         on_frame: impl Fn(String) -> String + Send + Sync + 'static,
     ) -> Self {
+        Self::start(upstream, Arc::new(|_| None), Arc::new(move |frame, _| on_frame(frame)))
+    }
+
+    /// Like [`of_replies`](Self::of_replies), but only from a connection's first subscription on.
+    pub fn of_subscribed_connections(
+        upstream: SocketAddr,
+        on_frame: impl Fn(String) -> String + Send + Sync + 'static,
+    ) -> Self {
+        let on_frame =
+            move |frame, is_subscribed| if is_subscribed { on_frame(frame) } else { frame };
         Self::start(upstream, Arc::new(|_| None), Arc::new(on_frame))
     }
 
@@ -109,7 +119,8 @@ impl Imitation {
 }
 
 type OnRequest = dyn Fn(&mut Vec<String>) -> Option<String> + Send + Sync;
-type OnFrame = dyn Fn(String) -> String + Send + Sync;
+/// Gets a frame, and whether its connection is subscribed.
+type OnFrame = dyn Fn(String, bool) -> String + Send + Sync;
 
 /// A `PING` stands in for a request that is answered here, so that replies keep their order.
 fn copy_requests(
@@ -138,12 +149,14 @@ fn copy_replies(
     on_frame: &OnFrame,
     pending: &Receiver<Option<String>>,
 ) -> io::Result<()> {
+    let mut is_subscribed = false;
     loop {
         let frame = server.frame()?;
         let is_reply = role(&frame, false) == Role::Reply;
+        is_subscribed |= !is_reply;
         let frame = match is_reply.then(|| pending.try_recv()) {
             Some(Ok(Some(answer))) => answer + "\r\n",
-            _ => on_frame(String::from_utf8(frame).map_err(io::Error::other)?),
+            _ => on_frame(String::from_utf8(frame).map_err(io::Error::other)?, is_subscribed),
         };
         client.write_all(frame.as_bytes())?;
     }

@@ -123,9 +123,6 @@ pub(crate) enum StoreWarning {
     /// The URL names a single server, but `address` serves only some slots of a cluster.
     #[cfg_attr(not(feature = "redis"), expect(dead_code))]
     PartOfCluster { address: Arc<str> },
-    /// The store at `address` has refused a subscription because its memory is full.
-    #[cfg_attr(not(feature = "redis"), expect(dead_code))]
-    TooFullToSubscribe { address: Arc<str> },
     /// Anything else. `text` says what it is, and what to do.
     #[cfg_attr(not(any(feature = "postgres", feature = "redis")), allow(dead_code))]
     Setting { address: Arc<str>, text: String },
@@ -391,6 +388,10 @@ pub(crate) trait Events: Send + Sync {
     fn roster(&self) -> Option<&dyn Roster> {
         None
     }
+
+    /// The store takes requests, but subscribing to its events has failed, and will be tried again.
+    #[cfg_attr(not(feature = "redis"), allow(dead_code))]
+    fn cannot_subscribe(&self, _error: &StoreError) {}
 
     /// Events may have been missed, or the store may have lost data: all contenders and holds must
     /// be verified. A store calls this after each reconnect and failover.

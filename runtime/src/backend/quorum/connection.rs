@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 
 use super::node::{Node, as_node};
-use crate::backend::{BoxFuture, Channel, Events, NodeChannel, StoreResult};
+use crate::backend::{BoxFuture, Channel, Events, NodeChannel, StoreError, StoreResult};
 use crate::util::mutex::Mutex;
 
 /// The connection of one channel to one node.
@@ -141,6 +141,12 @@ impl Events for NodeEvents {
     fn next_in_line(&self, key: &str, owner: &str, claim: Duration) {
         if let Some(events) = self.0.upgrade() {
             events.next_in_line(key, owner, claim);
+        }
+    }
+
+    fn cannot_subscribe(&self, error: &StoreError) {
+        if let Some(events) = self.0.upgrade() {
+            events.cannot_subscribe(error);
         }
     }
 

@@ -13,7 +13,7 @@ use super::command::request::{AcquireMode, Request};
 use super::command::slot::slot;
 use super::command::{admin_reply, messages, reply};
 use super::connection::Connection;
-use super::connection::open::{Opened, open};
+use super::connection::open::open;
 use super::connection::state::EventHandler;
 use super::list;
 #[cfg(feature = "sentinel")]
@@ -30,19 +30,10 @@ use crate::backend::{
 
 pub(crate) struct RedisChannel {
     connection: Arc<Connection>,
-    subscription: Subscription,
+    /// The pub/sub channel for grants, if this was opened with `open_listening`.
+    name: Option<Arc<str>>,
     batches: Batches,
     fenced_acquires: Arc<Batcher<FencedAcquire>>,
-}
-
-/// Whether a channel receives grant notifications.
-enum Subscription {
-    /// No: it may not subscribe, or messages do not arrive as pushes.
-    Denied,
-    /// No: it was not opened with `open_listening`.
-    NotListening,
-    /// Yes, on the pub/sub channel of this name.
-    Subscribed(Arc<str>),
 }
 
 impl RedisChannel {
@@ -56,20 +47,15 @@ impl RedisChannel {
             Some(name) => &[name, messages::ALL_CLIENTS],
             None => &[],
         };
-        let Opened { connection, is_subscribed } = open(&server, handler, channels).await?;
         let channel = Self {
-            connection,
-            subscription: match &name {
-                None => Subscription::NotListening,
-                Some(name) if is_subscribed => Subscription::Subscribed(Arc::clone(name)),
-                Some(_) => Subscription::Denied,
-            },
+            connection: open(&server, handler, channels).await?,
+            name,
             batches: Batches::default(),
             fenced_acquires: Arc::default(),
         };
         #[cfg(feature = "sentinel")]
         if let Some(primary) = &server.primary {
-            primary.add(channel.connection.state(), name.is_some());
+            primary.add(channel.connection.state(), channel.name.is_some());
             re_release::release_again(&channel.connection);
         }
         Ok(Arc::new(channel))
@@ -166,12 +152,10 @@ impl Channel for RedisChannel {
         lease: Duration,
         keep: Duration,
     ) -> BoxFuture<StoreResult<Contended>> {
-        let name = match &self.subscription {
-            Subscription::Denied => "",
-            Subscription::NotListening => {
-                return Box::pin(async { Err(StoreError::not_listening()) });
-            }
-            Subscription::Subscribed(name) => name,
+        let name = match &self.name {
+            None => return Box::pin(async { Err(StoreError::not_listening()) }),
+            Some(name) if self.delivers_events() => name,
+            Some(_) => "",
         };
         let request = if lock.kind.is_exclusive() {
             Request::contend(lock, lease, keep, name)
@@ -244,7 +228,7 @@ impl Channel for RedisChannel {
     }
 
     fn delivers_events(&self) -> bool {
-        matches!(self.subscription, Subscription::Subscribed(_))
+        self.connection.state().is_subscribed()
     }
 
     fn into_node(self: Arc<Self>) -> Option<Arc<dyn NodeChannel>> {
@@ -295,7 +279,7 @@ impl AdminChannel for RedisChannel {
 
 impl RollCallChannel for RedisChannel {
     fn hears_calls(&self) -> bool {
-        matches!(self.subscription, Subscription::Subscribed(_))
+        self.connection.state().is_subscribed()
     }
 
     fn call(&self, call: &RollCall) -> BoxFuture<StoreResult<()>> {

@@ -54,7 +54,7 @@ impl ExaminedServer {
     pub async fn rehearse(&self) -> Result<Option<String>, String> {
         let (server, owner) = (&self.server, Arc::new(Reporter::default()));
         let opened = open(server, owner, &["distlock:doctor"]).await;
-        let hears = opened.map_err(|error| error.to_string())?.is_subscribed;
+        let hears = opened.map_err(|error| error.to_string())?.state().is_subscribed();
         let by_command = server.trusts(Trust::Command);
         Ok((by_command || server.trusts(Trust::Script)).then(|| {
             let taker = if by_command { "one command" } else { "a script" };

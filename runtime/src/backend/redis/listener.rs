@@ -7,8 +7,8 @@ use redis::Value;
 use super::command::messages;
 use super::connection::state::{ConnectionState, EventHandler};
 use super::redisson::contenders::Contenders;
-use crate::backend::Events;
 use crate::backend::toolkit::reporter::Reporter;
+use crate::backend::{Events, StoreError};
 
 pub(crate) struct Listener {
     events: Weak<dyn Events>,
@@ -26,6 +26,12 @@ impl EventHandler for Listener {
     fn closed(&self, _connection: &ConnectionState) {
         if let Some(events) = self.events.upgrade() {
             events.interrupted();
+        }
+    }
+
+    fn cannot_subscribe(&self, error: &StoreError) {
+        if let Some(events) = self.events.upgrade() {
+            events.cannot_subscribe(error);
         }
     }
 

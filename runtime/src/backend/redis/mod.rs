@@ -3,10 +3,10 @@
 //! This module turns requests into commands and scripts, parses the replies, and detects dead
 //! connections. The modules above decide when to send and when to reconnect.
 //!
-//! A client has one connection for each runtime that calls it, and one that listens
-//! for the driver (`listener`). A `channel` sends each request on its `connection`, some of them in
-//! a `batch`. `command` builds requests and parses replies. The server's address (`endpoint`) is
-//! resolved again for each connection.
+//! A client has one connection for each runtime that calls it, and one for the driver. The driver's
+//! has a second socket, which receives messages and passes them to the `listener`. A `channel` sends
+//! each request on its `connection`, some of them in a `batch`. `command` builds requests and parses
+//! replies. The server's address (`endpoint`) is resolved again for each connection.
 //!
 //! The acquire of a free lock passes `RedisChannel::acquire`, `Batcher::submit`, `Acquire::alone`
 //! and `Connection::send`. Its reply is parsed once, by `reply::acquired`.

@@ -63,6 +63,18 @@ pub(crate) fn odd_namespace(namespace: &str) {
     );
 }
 
+/// Redis takes requests, but the connection for its messages has failed with `error`.
+pub(crate) fn subscription_failed(error: &str) {
+    event!(
+        WARN,
+        "cannot open a connection for the store's notifications, and will retry every 10 seconds. \
+         Until then, locks are still renewed, but waiters poll, and operators' tools may show this \
+         process as silent. If the server or a proxy has a limit on connections, it must allow \
+         three for each LockClient, or four on a cluster",
+        "distlock.error" = error
+    );
+}
+
 /// A setting of the store puts locks at risk.
 pub(crate) fn store_warning(warning: &StoreWarning) {
     match warning {
@@ -83,15 +95,6 @@ pub(crate) fn store_warning(warning: &StoreWarning) {
                 ERROR,
                 "the server is one node of a Redis Cluster, so locks whose keys belong to other \
                  nodes will fail: write redis-cluster:// in the URL",
-                "distlock.address" = address
-            );
-        }
-        StoreWarning::TooFullToSubscribe { address } => {
-            event!(
-                WARN,
-                "the lock store is out of memory and refused a subscription to its notifications; \
-                 held locks are still renewed, but waiters poll until this process reconnects to \
-                 a store that has free memory",
                 "distlock.address" = address
             );
         }

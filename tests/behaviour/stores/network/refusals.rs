@@ -69,7 +69,7 @@ async fn server_that_takes_no_writes_is_told_without_a_storm() {
     assert!(error.to_string().contains(code), "{error}");
     let mut sent = log.since(mark);
     sent.retain(|command| !command.starts_with("SCRIPT LOAD"));
-    assert!(sent.len() <= 15, "{sent:#?}");
+    assert!(sent.len() <= 17, "{sent:#?}");
     set(0).exec_async(&mut connection).await.unwrap();
     client.on(&scene.key).acquire().await.unwrap().release().await.unwrap();
 }

@@ -61,13 +61,13 @@ fn fault_in(url: &str) -> String {
 }
 
 /// One sentinel that monitors `master` as `orders`, with more lines of configuration.
-fn sentinel_of(master: &RedisServer, more: &str) -> RedisServer {
+pub(super) fn sentinel_of(master: &RedisServer, more: &str) -> RedisServer {
     let text = format!("sentinel monitor orders 127.0.0.1 {} 1\n{more}\n", master.port());
     RedisServer::sentinel(free_port(), &text, &[])
 }
 
 /// Gives all slots to `node`, and waits until it serves them.
-async fn serve_all_slots(node: &RedisServer) {
+pub(super) async fn serve_all_slots(node: &RedisServer) {
     // List every slot: Redis 6.2 has no `ADDSLOTSRANGE`.
     let slots: Vec<_> = (0..16_384).map(|slot| slot.to_string()).collect();
     let words = ["CLUSTER", "ADDSLOTS"].into_iter().chain(slots.iter().map(String::as_str));

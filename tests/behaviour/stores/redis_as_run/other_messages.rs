@@ -22,7 +22,9 @@ async fn waiter_polls_without_a_subscription(server: &RedisServer, imitation: &I
         guard.release().await.unwrap();
         waiter.await.unwrap().unwrap().release().await.unwrap();
         let requests = proxy.requests();
-        let subscribed: Vec<_> = requests.iter().filter(|it| it.starts_with("SUBSCRIBE")).collect();
+        // Only a subscriber's first `SUBSCRIBE` names the channel for all clients.
+        let is_first = |it: &&String| it.starts_with("SUBSCRIBE") && it.ends_with(":all");
+        let subscribed: Vec<_> = requests.iter().filter(is_first).collect();
         assert_eq!(subscribed.len(), round + 1, "each listening connection probes once");
         let channel = subscribed[0].split(' ').nth(1).unwrap();
         eventually("the subscription ends", LONG, async || {

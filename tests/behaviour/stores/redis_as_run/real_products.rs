@@ -1,10 +1,10 @@
-//! Clients contend on real servers and proxies other than Redis.
+//! Clients contend on real servers and proxies other than Redis, and on servers with I/O threads.
 
 use std::sync::Arc;
 use std::time::Instant;
 
 use distlock::LockErrorKind;
-use testkit::{CompatibleServer, patient};
+use testkit::{CompatibleServer, RedisServer, patient};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -12,11 +12,11 @@ use super::refusal_of;
 use crate::common::{Inside, LONG, LockText, ms};
 
 /// Six clients compete for 16 keys, and often give up. A witness counts the bodies of each key.
-async fn bodies_never_overlap(server: &CompatibleServer) {
+async fn bodies_never_overlap(url: &str) {
     let witnesses: Arc<[Inside; 16]> = Arc::default();
     let (mut tasks, start) = (JoinSet::new(), Instant::now());
     for client in 0..6 {
-        let locks = patient(server.url()).wait(LONG).lease(LONG).connect().await.unwrap();
+        let locks = patient(url).wait(LONG).lease(LONG).connect().await.unwrap();
         for task in 0..8 {
             let (locks, witnesses) = (locks.clone(), Arc::clone(&witnesses));
             tasks.spawn(async move {
@@ -47,13 +47,19 @@ async fn bodies_never_overlap(server: &CompatibleServer) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs Kvrocks: ./tests/run --server kvrocks"]
 async fn bodies_never_overlap_on_kvrocks() {
-    bodies_never_overlap(&CompatibleServer::kvrocks()).await;
+    bodies_never_overlap(&CompatibleServer::kvrocks().url()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs twemproxy: ./tests/run --server twemproxy"]
 async fn bodies_never_overlap_through_twemproxy() {
-    bodies_never_overlap(&CompatibleServer::twemproxy()).await;
+    bodies_never_overlap(&CompatibleServer::twemproxy().url()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "for servers that tear messages: .ci/run all_servers"]
+async fn contended_calls_never_overlap_with_eight_io_threads() {
+    bodies_never_overlap(&RedisServer::with_arguments(&["--io-threads", "8"]).url()).await;
 }
 
 #[tokio::test]

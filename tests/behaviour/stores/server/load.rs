@@ -102,7 +102,7 @@ async fn dropped_clients_leave_no_connection_and_no_channel() {
 
 /// Many keys, one client: a handful of connections, and nothing left.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn many_keys_cost_two_connections_and_leave_nothing() {
+async fn many_keys_cost_three_connections_and_leave_nothing() {
     let server = RedisServer::start();
     let [client, other] = [builder(&server).build().unwrap(), builder(&server).build().unwrap()];
     let keys: Vec<_> = (0..200).map(|_| unique_key("key")).collect();
@@ -121,7 +121,7 @@ async fn many_keys_cost_two_connections_and_leave_nothing() {
     eventually("a handful of connections serve all waiters", SOON, async || {
         let list: String =
             redis::cmd("CLIENT").arg("LIST").query_async(&mut connection).await.unwrap();
-        list.lines().count() <= 6
+        list.lines().count() <= 7
     })
     .await;
     drop(guards);

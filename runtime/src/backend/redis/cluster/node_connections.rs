@@ -95,14 +95,11 @@ impl NodeConnections {
                 // Nodes forward ordinary messages, so each of these connections receives them all.
                 let channels: &[&str] =
                     if listens { &[cluster.name(), messages::ALL_CLIENTS] } else { &[] };
-                let opened = open(&server, handler, channels).await?;
+                let connection = open(&server, handler, channels).await?;
                 if purpose == Purpose::Requests {
-                    hears.store(opened.is_subscribed, Ordering::Relaxed);
+                    hears.store(connection.state().is_subscribed(), Ordering::Relaxed);
                 }
-                if opened.is_subscribed {
-                    cluster.note_heard();
-                }
-                Ok(opened.connection)
+                Ok(connection)
             }) as _
         };
         self.pool.get_or_open(node, open).await.unwrap_or_else(|| Err(given_up()))
@@ -127,8 +124,9 @@ impl NodeConnections {
     /// Tries the nodes that were reached before their slots were known. Fails only if one is
     /// refused: any other failure is left to its first grant.
     pub(super) async fn rehearse(&self) -> StoreResult<()> {
-        for (_, connection) in self.pool.opened() {
-            if connection.server.is_untried()
+        for (node, connection) in self.pool.opened() {
+            if node.purpose == Purpose::Requests
+                && connection.server.is_untried()
                 && let Ok(Verdict::Refused(error)) = connection.rehearse(Trust::Untried).await
             {
                 return Err(error);
@@ -160,6 +158,13 @@ impl NodeConnections {
     /// The number of connections, including those still being opened.
     pub(super) fn len(&self) -> usize {
         self.pool.len()
+    }
+
+    /// Reports that a node takes requests, but no connection for messages.
+    pub(super) fn cannot_subscribe(&self, error: &StoreError) {
+        if let Some(events) = self.events().and_then(Weak::upgrade) {
+            events.cannot_subscribe(error);
+        }
     }
 
     /// Tells the driver to verify holds and places in queues.
@@ -222,6 +227,19 @@ impl EventHandler for NodeEventHandler {
         }
         connections.interrupted();
         drop(closed);
+    }
+
+    fn cannot_subscribe(&self, error: &StoreError) {
+        if let Some(connections) = self.connections.upgrade() {
+            connections.cannot_subscribe(error);
+        }
+    }
+
+    fn subscribed(&self) {
+        if let Some(connections) = self.connections.upgrade() {
+            connections.hears_all_clients.store(true, Ordering::Relaxed);
+            connections.cluster.note_heard();
+        }
     }
 
     fn message(&self, push: &[Value]) {

@@ -92,9 +92,9 @@ impl ClusterRouter {
         };
         match self.route(slot, &request, position).await {
             Ok((reply, node)) => {
-                let is_heard = subscription.is_none_or(|it| it.hears(node.address()));
+                let is_heard = subscription.is_some_and(|it| it.hears(node.address()));
                 Ok(match reply::contended(reply, &node)? {
-                    // The subscription would miss this node's grant. The next attempt resubscribes.
+                    // This node's grant would be missed, so poll. The next attempt subscribes again.
                     Contended::Queued { holder, remaining, .. } if !is_heard => {
                         Contended::Held { holder, remaining }
                     }

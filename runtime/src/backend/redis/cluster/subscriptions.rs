@@ -24,6 +24,7 @@ use super::topology::Address;
 use crate::backend::redis::command::error::{self, Redirect};
 use crate::backend::redis::command::slot::shard_channel;
 use crate::backend::redis::connection::Connection;
+use crate::backend::redis::connection::subscription::RETRY_EVERY;
 use crate::backend::redis::format::LockFormat;
 use crate::backend::redis::server::Fact;
 use crate::backend::{StoreError, StoreErrorKind, StoreResult};
@@ -37,6 +38,8 @@ pub(super) struct Subscriptions {
     connections: Arc<NodeConnections>,
     discovery: Arc<Discovery>,
     nodes: Mutex<HashMap<Address, Arc<Node>>>,
+    /// The nodes that have refused a connection for subscriptions, and when to try them again.
+    full: Mutex<HashMap<Address, Timestamp>>,
     used: Mutex<Used>,
     /// All subscriptions end after this long without a contender.
     kept_for: Duration,
@@ -79,6 +82,8 @@ enum NoSubscription {
     Elsewhere(Address),
     /// The server does not know such channels, or the user has no right to them.
     Forbidden,
+    /// The node takes requests, but no further connection.
+    Full,
     Store(StoreError),
 }
 
@@ -92,6 +97,7 @@ impl Subscriptions {
             connections: Arc::clone(connections),
             discovery: Arc::clone(discovery),
             nodes: Mutex::default(),
+            full: Mutex::default(),
             used: Mutex::new(Used { at: Timestamp::ZERO, timer: None }),
             kept_for,
         })
@@ -142,6 +148,7 @@ impl Subscriptions {
                     address = other;
                 }
                 Err(NoSubscription::Forbidden) => cluster.give_up(messages),
+                Err(NoSubscription::Full) => return Ok(None),
                 Err(NoSubscription::Store(error)) => {
                     self.discovery.refresh(None);
                     return Err(error);
@@ -158,12 +165,37 @@ impl Subscriptions {
         messages: Messages,
         channel: &Arc<str>,
     ) -> Result<Arc<Connection>, NoSubscription> {
-        let connection = self.connections.get(address, Purpose::Subscriptions).await;
-        let node = self.node(address, connection.map_err(NoSubscription::Store)?);
+        let node = self.node(address, self.connect(address).await?);
         let subscription = node.subscription(channel);
         // One contender sends the command, the others wait for it.
         subscription.get_or_try_init(|| node.subscribe(address, messages, channel)).await?;
         Ok(Arc::clone(&node.connection))
+    }
+
+    async fn connect(&self, address: &Address) -> Result<Arc<Connection>, NoSubscription> {
+        if self.is_full(address) {
+            return Err(NoSubscription::Full);
+        }
+        self.connections.get(address, Purpose::Subscriptions).await.map_err(|error| {
+            if !self.connections.reaches(address) {
+                return NoSubscription::Store(error);
+            }
+            let is_new =
+                self.full.lock().insert(address.clone(), CLOCK.now() + RETRY_EVERY).is_none();
+            if is_new {
+                self.connections.cannot_subscribe(&error);
+                // The node may also have died without closing its connection for requests.
+                self.discovery.refresh(None);
+            }
+            NoSubscription::Full
+        })
+    }
+
+    /// Whether the node has recently refused a connection. Its waiters must not dial at each poll.
+    fn is_full(&self, address: &Address) -> bool {
+        let mut full = self.full.lock();
+        full.retain(|_, retry_at| CLOCK.now() < *retry_at);
+        full.contains_key(address)
     }
 
     fn node(&self, address: &Address, connection: Arc<Connection>) -> Arc<Node> {

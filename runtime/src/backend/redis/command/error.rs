@@ -161,6 +161,11 @@ pub(crate) fn is_forbidden(error: &RedisError) -> bool {
     code(error) == "NOPERM"
 }
 
+/// Whether the server does not know a command, or the user may not run it.
+pub(crate) fn is_unsupported(error: &RedisError) -> bool {
+    is_forbidden(error) || is_unknown_command(error)
+}
+
 /// Whether the server, or a proxy in front of it, speaks RESP2 only.
 pub(crate) fn lacks_resp3(error: &RedisError) -> bool {
     let names_hello = || detail(error).to_uppercase().contains("HELLO");

@@ -26,7 +26,7 @@ pub(crate) struct Dialer {
 /// How much of the protocol an address speaks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Dialect {
-    /// Messages and replies can share a connection.
+    /// Messages arrive as pushes.
     Resp3,
     /// `HELLO 3` gets an error.
     Resp2,
@@ -98,6 +98,16 @@ impl Dialer {
             self.without_resp3.lock().insert(address);
         }
         Ok(dialed)
+    }
+
+    /// Connects and authenticates with `HELLO`, or fails.
+    pub(crate) async fn dial_resp3(
+        &self,
+        info: &ConnectionInfo,
+        pushes: Arc<dyn AsyncPushSender>,
+    ) -> RedisResult<Dialed> {
+        let (socket, login) = (self.sockets.open(info).await?, Login::of(info.redis_settings()));
+        begin(socket, Dialect::Resp3, login, Some(pushes)).await
     }
 
     /// Connects and authenticates without `HELLO`.

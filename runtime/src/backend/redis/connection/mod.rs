@@ -38,6 +38,7 @@ mod demotion;
 pub(crate) mod dial;
 pub(crate) mod failure;
 pub(crate) mod greeting;
+mod heartbeat;
 pub(crate) mod in_flight;
 mod introduction;
 pub(crate) mod io_task;
@@ -48,7 +49,8 @@ pub(crate) mod rehearsal;
 mod sharding;
 pub(crate) mod socket;
 pub(crate) mod state;
-mod subscription;
+mod subscriber;
+pub(crate) mod subscription;
 #[cfg(feature = "rustls")]
 pub(crate) mod tls;
 

@@ -1,21 +1,22 @@
 //! Opening a connection: finding the primary, authenticating, the introduction, subscribing.
 
+use std::future::ready;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use futures_util::future::{Either, select};
 use redis::ConnectionAddr::TcpTls;
 use tokio::time::{Instant, sleep};
 
 use super::Connection;
-use super::dial::{Dialect, Dialed};
+use super::dial::{Dialect, Dialed, Dialer};
 use super::failure::explain;
 use super::in_flight::InFlight;
 use super::introduction::{ServerRole, introduce};
 use super::state::{ConnectionState, EventHandler, PushReceiver};
-use super::subscription::{Subscription, subscribe};
-use crate::backend::redis::command::error;
+use super::subscription::Subscription;
 use crate::backend::redis::command::role::Role;
 use crate::backend::redis::found::FoundServer;
 use crate::backend::redis::server::Server;
@@ -24,16 +25,9 @@ use crate::backend::{StoreError, StoreErrorKind, StoreResult};
 use crate::util::mutex::Mutex;
 use crate::util::timeout::each_trip_within;
 
-/// A new connection, and whether it receives grant notifications.
-pub(crate) struct Opened {
-    pub(crate) connection: Arc<Connection>,
-    /// Whether a subscription was requested, and a message has arrived on it.
-    pub(crate) is_subscribed: bool,
-}
-
 /// Finds the server, connects, authenticates, checks the user's permissions, loads the scripts, and
-/// subscribes to `channels` if there are any: each round trip within the connect timeout. The
-/// first of them gets a message for a test, so it should not be one for all clients.
+/// subscribes to `channels` on a second socket if there are any: each round trip within the connect
+/// timeout. The first channel gets a message for a test, so it should not be one for all clients.
 ///
 /// A host name, such as a Kubernetes service, may lead to the primary or to a replica. So if it
 /// has led to a replica and to no primary, this retries for up to the connect timeout.
@@ -41,7 +35,7 @@ pub(crate) async fn open(
     server: &Arc<Server>,
     handler: Arc<dyn EventHandler>,
     channels: &[&str],
-) -> StoreResult<Opened> {
+) -> StoreResult<Arc<Connection>> {
     let limit = server.config.settings.connect_timeout;
     let mut known = None;
     // When a replica was first reached, and the error for that.
@@ -55,7 +49,8 @@ pub(crate) async fn open(
             let addresses = server.dialer.sockets.addresses(&found.info).await;
             let addresses = addresses.map_err(|error| explain(&error, server, found))?;
             let at = |address| async move {
-                let opened = attempt(server, found, handler, channels, address).await?;
+                let order = replica.get().map_or(Order::Concurrent, |_| Order::Sequential);
+                let opened = attempt(server, found, handler, channels, address, order).await?;
                 opened.ok_or_else(|| {
                     replica.get_or_init(|| (Instant::now(), no_primary(found))).1.clone()
                 })
@@ -76,8 +71,18 @@ pub(crate) async fn open(
         return Err(error.unwrap_or_else(|| timed_out(server, known.as_ref())));
     };
     let opened = opened?;
-    opened.connection.state().open()?;
+    opened.state().open()?;
     Ok(opened)
+}
+
+/// How a connection's socket and its subscriber are dialled.
+#[derive(Clone, Copy, Debug)]
+enum Order {
+    /// The subscriber then adds no round trip, for which a short lease may have no time left.
+    Concurrent,
+    /// After a replica was met. If a load balancer takes two servers in turn, the first socket of
+    /// each concurrent pair would reach that replica again.
+    Sequential,
 }
 
 /// Connects to one address. `None` if the server there is a replica.
@@ -87,32 +92,26 @@ async fn attempt(
     handler: &Arc<dyn EventHandler>,
     channels: &[&str],
     address: Option<SocketAddr>,
-) -> StoreResult<Option<Opened>> {
+    order: Order,
+) -> StoreResult<Option<Arc<Connection>>> {
     let in_flight = InFlight::new(server.config.settings.response_timeout);
     let state = Arc::new(ConnectionState::new(found, Arc::clone(handler), in_flight));
     let mut dialer = server.dialer.clone();
     dialer.sockets.address = address;
-    dialer.sockets.last_reply = Some(Arc::clone(&state.in_flight.last_reply));
-    let dialed = dialer.dial(&found.info, Some(Arc::new(PushReceiver::new(&state)))).await;
-    let mut dialed = dialed.map_err(|error| explain(&error, server, found))?;
-    // Count the handshake as a request, to get a first round-trip time.
-    let sent = state.in_flight.begin(Role::Harmless);
-    let role = introduce(server, &mut dialed, found).await;
-    state.in_flight.answered(sent);
-    let Dialed { mut redis, io_task, dialect } = dialed;
-    if role? == ServerRole::Replica {
-        return Ok(None);
-    }
-    let channels = if dialect == Dialect::Resp3 { channels } else { &[] };
-    let subscription = subscribe(server, &mut redis, &state, channels).await;
-    let is_subscribed = match subscription.map_err(|it| error::explain(&it, &found.address))? {
-        Subscription::Heard => true,
-        Subscription::None => false,
-        Subscription::Unheard => {
-            drop((redis, io_task));
-            return Box::pin(attempt(server, found, handler, &[], address)).await;
-        }
+    let greeting = greet(server, found, dialer.clone(), &state);
+    let greeted = if channels.is_empty() {
+        greeting.await?
+    } else {
+        let subscription = Subscription {
+            server: Arc::clone(server),
+            found: found.clone(),
+            dialer,
+            connection: Arc::clone(&state),
+            channels: channels.iter().map(ToString::to_string).collect(),
+        };
+        Box::pin(greet_and_subscribe(greeting, &subscription, order)).await?
     };
+    let Some(Dialed { redis, io_task, dialect }) = greeted else { return Ok(None) };
     let connection = Arc::new_cyclic(|this| Connection {
         redis,
         io_task,
@@ -123,7 +122,45 @@ async fn attempt(
         state,
         server: Arc::clone(server),
     });
-    Ok(Some(Opened { connection, is_subscribed }))
+    Ok(Some(connection))
+}
+
+/// Opens the socket for requests. `None` if the server is a replica.
+async fn greet(
+    server: &Server,
+    found: &FoundServer,
+    mut dialer: Dialer,
+    state: &Arc<ConnectionState>,
+) -> StoreResult<Option<Dialed>> {
+    dialer.sockets.last_reply = Some(Arc::clone(&state.in_flight.last_reply));
+    let dialed = dialer.dial(&found.info, Some(Arc::new(PushReceiver::new(state)))).await;
+    let mut dialed = dialed.map_err(|error| explain(&error, server, found))?;
+    // Count the handshake as a request, to get a first round-trip time.
+    let sent = state.in_flight.begin(Role::Harmless);
+    let role = introduce(server, &mut dialed, found).await;
+    state.in_flight.answered(sent);
+    Ok((role? == ServerRole::Primary).then_some(dialed))
+}
+
+/// Awaits `greeting`, and gives its socket a subscriber if the server speaks RESP3.
+async fn greet_and_subscribe(
+    greeting: impl Future<Output = StoreResult<Option<Dialed>>>,
+    subscription: &Subscription,
+    order: Order,
+) -> StoreResult<Option<Dialed>> {
+    let (greeting, dialing) = (pin!(greeting), pin!(subscription.dial()));
+    // `greeting` is polled first, so that it gets the last connection that a server has room for.
+    let (greeted, dialing) = match order {
+        Order::Concurrent => match select(greeting, dialing).await {
+            Either::Left((greeted, dialing)) => (greeted?, Either::Left(dialing)),
+            Either::Right((dialed, greeting)) => (greeting.await?, Either::Right(ready(dialed))),
+        },
+        Order::Sequential => (greeting.await?, Either::Left(dialing)),
+    };
+    if let Some(Dialed { redis, dialect: Dialect::Resp3, .. }) = &greeted {
+        subscription.start(pin!(dialing), redis.clone()).await?;
+    }
+    Ok(greeted)
 }
 
 fn no_primary(found: &FoundServer) -> StoreError {

@@ -20,7 +20,7 @@ pub(crate) struct ConnectionState {
     /// The sentinels' failover epoch at the time when `address` was resolved.
     #[cfg_attr(not(feature = "sentinel"), expect(dead_code))]
     epoch: u64,
-    handler: Arc<dyn EventHandler>,
+    pub(super) handler: Arc<dyn EventHandler>,
     /// Set once it serves requests. Attempts at other addresses have the same handler, and end unreported.
     opened: OnceLock<()>,
     /// The reason why the connection was closed.
@@ -28,8 +28,10 @@ pub(crate) struct ConnectionState {
     /// Set once replies may no longer belong to their requests.
     out_of_step: OnceLock<()>,
     pub(crate) in_flight: Arc<InFlight>,
-    /// Notified of each message that arrives as a push.
-    pub(super) pushed: Notify,
+    /// Set once a message has arrived on its subscriber.
+    subscribed: OnceLock<()>,
+    /// Notified after `closed` is set.
+    closing: Notify,
 }
 
 /// Receives the events of a connection. The connection's own code calls these methods, so they must
@@ -40,6 +42,12 @@ pub(crate) trait EventHandler: Send + Sync {
 
     /// The server published something on a channel that was subscribed to.
     fn message(&self, _push: &[Value]) {}
+
+    /// The connection's subscriber could not be opened, and will be tried again.
+    fn cannot_subscribe(&self, _error: &StoreError) {}
+
+    /// The first message has arrived on the connection's subscriber.
+    fn subscribed(&self) {}
 }
 
 impl ConnectionState {
@@ -49,7 +57,7 @@ impl ConnectionState {
         in_flight: Arc<InFlight>,
     ) -> Self {
         let (address, epoch) = (Arc::clone(&found.address), found.epoch);
-        let (opened, closed, out_of_step) = Default::default();
+        let (opened, closed, out_of_step, subscribed, closing) = Default::default();
         Self {
             address,
             epoch,
@@ -58,7 +66,8 @@ impl ConnectionState {
             closed,
             out_of_step,
             in_flight,
-            pushed: Notify::new(),
+            subscribed,
+            closing,
         }
     }
 
@@ -73,6 +82,21 @@ impl ConnectionState {
 
     pub(crate) fn is_open(&self) -> bool {
         self.closed.get().is_none()
+    }
+
+    /// Whether messages arrive for this connection. That can become true long after it was opened.
+    pub(crate) fn is_subscribed(&self) -> bool {
+        self.subscribed.get().is_some()
+    }
+
+    pub(super) fn note_subscribed(&self) {
+        self.subscribed.get_or_init(|| ());
+        self.handler.subscribed();
+    }
+
+    /// Waits until the connection is closed. Only one task may wait.
+    pub(super) async fn closed(&self) {
+        self.closing.notified().await;
     }
 
     /// Fails once the connection is closed.
@@ -109,7 +133,11 @@ impl ConnectionState {
     }
 
     pub(crate) fn close(&self, reason: &str) {
-        if self.closed.set(reason.to_owned()).is_ok() && self.opened.get().is_some() {
+        if self.closed.set(reason.to_owned()).is_err() {
+            return;
+        }
+        self.closing.notify_one();
+        if self.opened.get().is_some() {
             self.handler.closed(self);
         }
     }
@@ -214,12 +242,8 @@ impl AsyncPushSender for PushReceiver {
     fn send(&self, push: PushInfo) -> Result<(), SendError> {
         match push.kind {
             PushKind::Disconnection => self.0.close("the server or the network ended it"),
-            PushKind::Message | PushKind::PMessage | PushKind::SMessage => {
-                // Messages may go on arriving on a connection that loses all requests.
-                self.0.in_flight.last_reply.retract();
-                self.0.pushed.notify_one();
-                self.0.handler.message(&push.data);
-            }
+            // Only on a cluster's connection for sharded channels, which carries no lock request.
+            PushKind::Message | PushKind::SMessage => self.0.handler.message(&push.data),
             // The library never unsubscribes.
             PushKind::SUnsubscribe => self.0.close("a subscribed slot moved to another node"),
             _ => {}

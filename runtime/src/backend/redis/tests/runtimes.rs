@@ -136,7 +136,7 @@ async fn a_client_that_is_gone_leaves_no_connection() {
     let backend = Arc::new(server.backend());
     backend.open().await.unwrap();
     let contender = Contender::on(Arc::clone(&backend) as Arc<dyn Backend>).await;
-    assert_eq!(others(), 2);
+    assert_eq!(others(), 3);
     drop((backend, contender));
     eventually("the connections go", || others() == 0).await;
 }
