@@ -166,6 +166,13 @@ impl LockOptions {
     ///
     /// Defaults to off: the value is returned.
     ///
+    /// The function has done its work by then, so only
+    /// [your database](crate::guide::guarantees#not-guaranteed) can prevent the harm.
+    ///
+    /// A call that passes its lock to a waiter in the same process sends no release, so it **misses
+    /// the loss**. On a busy key, most calls can end this way. To make every call ask the store, set
+    /// [`local_handoff`](crate::settings::LockClientBuilder::local_handoff) to zero passes.
+    ///
     /// An `#[async_trait]` method whose value is not `Send` cannot await its release, so it misses a
     /// loss that only the release finds. distlock logs a warning about such a method. Return
     /// `Box<dyn Error + Send + Sync>` instead of `Box<dyn Error>`.
