@@ -31,8 +31,10 @@ use crate::error::{LockError, LockErrorKind};
 /// }
 /// ```
 ///
-/// Some proxies repeat a request after a 503. This example answers with a 409 instead if the handler
-/// had begun, so that its work is not done twice:
+/// Some proxies repeat a request after a 503. This example answers with a 422 instead if the handler
+/// had begun, so that its work is not done twice. Check which statuses your HTTP clients repeat: some
+/// SDKs also retry a 409. An error that the handler returns, such as the attribute's, does not reach
+/// `on_rejected`, and keeps its 503.
 ///
 /// ```
 /// use distlock::layer::LockLayer;
@@ -43,7 +45,7 @@ use crate::error::{LockError, LockErrorKind};
 ///             return rejection.response();
 ///         }
 ///         let mut response = http::Response::new("The outcome is unknown.".into());
-///         *response.status_mut() = http::StatusCode::CONFLICT;
+///         *response.status_mut() = http::StatusCode::UNPROCESSABLE_ENTITY;
 ///         response
 ///     })
 /// }
