@@ -167,4 +167,4 @@ const HUNG: &str = "It has not ended after 30 s. A call may be waiting for what 
     such as the last connection of a pool, or for a transaction that a cancelled function has left \
     open.";
 const NO_WAIT: &str = "nothing was tested: the first call never waits under its lock, so no rival \
-    can get in between. Put `tokio::task::yield_now().await` between its read and its write";
+    can get in between. Put `tokio::task::yield_now().await` before and after each read and write";
