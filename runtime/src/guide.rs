@@ -178,7 +178,7 @@ pub mod kinds {}
 #[cfg_attr(any(not(doctest), feature = "cron"), doc = include_str!("../docs/leader.md"))]
 pub mod leader {}
 
-/// Metrics, traces, logs and a health check.
+/// Metrics, traces and logs.
 ///
 #[doc = include_str!("links.md")]
 #[doc = include_str!("../docs/metrics.md")]
