@@ -7,7 +7,13 @@
 #![cfg_attr(docsrs, feature(doc_cfg))]
 // The docs link to items of every feature, which do not exist when the feature is off.
 #![cfg_attr(
-    not(all(feature = "cluster", feature = "macros", feature = "page", feature = "redis")),
+    not(all(
+        feature = "cluster",
+        feature = "cron",
+        feature = "macros",
+        feature = "page",
+        feature = "redis"
+    )),
     allow(rustdoc::broken_intra_doc_links)
 )]
 // The code that handles network faults is unused without a networked store.
