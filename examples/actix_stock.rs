@@ -61,9 +61,16 @@ impl Shop {
         let read = "SELECT items FROM stock WHERE sku_id = ?";
         let items: Option<u64> =
             self.connect()?.query_row(read, [sku_id], |row| row.get(0)).optional()?;
+        let items = items.unwrap_or(100);
         tokio::time::sleep(self.work).await;
-        let Some(left) = items.unwrap_or(100).checked_sub(1) else { return Ok(None) };
-        self.connect()?.execute("INSERT OR REPLACE INTO stock VALUES (?, ?)", [sku_id, left])?;
+        let Some(left) = items.checked_sub(1) else { return Ok(None) };
+        // A lock can be lost unnoticed, so write only if the stock is still what was read.
+        let write = "INSERT INTO stock (sku_id, items) VALUES (?1, ?2)
+                     ON CONFLICT (sku_id) DO UPDATE SET items = ?2 WHERE items = ?3";
+        let written = self.connect()?.execute(write, [sku_id, left, items])?;
+        if written == 0 {
+            return Err(ShopError::Changed);
+        }
         Ok(Some(left))
     }
 
@@ -74,6 +81,8 @@ impl Shop {
 
 #[derive(Debug)]
 enum ShopError {
+    /// Another holder changed the stock during the sale. Nothing was sold, so the buyer may try again.
+    Changed,
     Lock(LockError),
     Stock(rusqlite::Error),
 }
@@ -81,6 +90,7 @@ enum ShopError {
 impl ResponseError for ShopError {
     fn status_code(&self) -> StatusCode {
         let status = match self {
+            Self::Changed => 503,
             Self::Lock(error) => error.http_status(),
             Self::Stock(_) => 500,
         };
@@ -97,6 +107,7 @@ impl ResponseError for ShopError {
 impl fmt::Display for ShopError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::Changed => f.write_str("the stock changed during a sale"),
             Self::Lock(error) => error.fmt(f),
             Self::Stock(error) => error.fmt(f),
         }

@@ -145,15 +145,21 @@ impl Shop {
         let items = self.items(sku_id)?;
         tokio::time::sleep(work).await;
         let Some(left) = items.checked_sub(1) else { return Ok(None) };
-        let values = [sku_id, left];
-        self.connect()?
-            .execute("INSERT OR REPLACE INTO stock (sku_id, items) VALUES (?, ?)", values)?;
+        // A lock can be lost unnoticed, so write only if the stock is still what was read.
+        let write = "INSERT INTO stock (sku_id, items) VALUES (?1, ?2)
+                     ON CONFLICT (sku_id) DO UPDATE SET items = ?2 WHERE items = ?3";
+        let written = self.connect()?.execute(write, [sku_id, left, items])?;
+        if written == 0 {
+            return Err(ShopError::Changed);
+        }
         Ok(Some(left))
     }
 }
 
 /// A handler's errors. A `LockError` provides its own response.
 enum ShopError {
+    /// Another holder changed the stock during the sale. Nothing was sold, so the buyer may try again.
+    Changed,
     Lock(LockError),
     Stock(rusqlite::Error),
 }
@@ -173,6 +179,10 @@ impl From<rusqlite::Error> for ShopError {
 impl IntoResponse for ShopError {
     fn into_response(self) -> Response {
         match self {
+            Self::Changed => {
+                (StatusCode::SERVICE_UNAVAILABLE, "the stock has changed: try again\n")
+                    .into_response()
+            }
             Self::Lock(error) => error.into_response(),
             Self::Stock(error) => {
                 (StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")).into_response()

@@ -92,10 +92,14 @@ impl Shop {
     async fn take(&self, sku_id: u64, quantity: u32) -> Result<DeductReply, Status> {
         let items = self.items(sku_id).map_err(|error| internal(&error))?;
         tokio::time::sleep(self.work).await;
-        let deducted = items >= quantity;
-        let left = if deducted { items - quantity } else { items };
-        self.set_items(sku_id, left).map_err(|error| internal(&error))?;
-        Ok(DeductReply { deducted, left })
+        let Some(left) = items.checked_sub(quantity) else {
+            return Ok(DeductReply { deducted: false, left: items });
+        };
+        // A lock can be lost unnoticed, so write only if the stock is still what was read.
+        if !self.replace_items(sku_id, items, left).map_err(|error| internal(&error))? {
+            return Err(Status::aborted("The stock has changed. Nothing was sold; try again."));
+        }
+        Ok(DeductReply { deducted: true, left })
     }
 }
 
@@ -130,11 +134,11 @@ impl Shop {
         Ok(items.unwrap_or(100))
     }
 
-    fn set_items(&self, sku_id: u64, items: u32) -> rusqlite::Result<()> {
-        let values = [sku_id, items.into()];
-        self.connect()?
-            .execute("INSERT OR REPLACE INTO stock (sku_id, items) VALUES (?, ?)", values)?;
-        Ok(())
+    /// Returns false, and writes nothing, if the SKU no longer has `old` items.
+    fn replace_items(&self, sku_id: u64, old: u32, new: u32) -> rusqlite::Result<bool> {
+        let write = "INSERT INTO stock (sku_id, items) VALUES (?1, ?2)
+                     ON CONFLICT (sku_id) DO UPDATE SET items = ?2 WHERE items = ?3";
+        Ok(self.connect()?.execute(write, (sku_id, new, old))? == 1)
     }
 
     fn all_items(&self) -> rusqlite::Result<u32> {

@@ -10,5 +10,6 @@ mod duties;
 mod getting_started;
 mod instance;
 mod instance_killed;
+mod lock_lost;
 mod service_stops;
 mod stories;
