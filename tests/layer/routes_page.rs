@@ -4,13 +4,17 @@ use std::fs;
 use std::time::Duration;
 
 use axum::Router;
+use axum::middleware::map_response;
+use axum::response::{AppendHeaders, Response};
 use axum::routing::post as on_post;
 use distlock::layer::LockLayer;
 use distlock::{HeldLock, LockClient, LockKey};
 use testkit::http::{fetch, serve};
 use testkit::repository;
+use tower_http::compression::CompressionLayer;
+use tower_http::cors::CorsLayer;
 
-use crate::kit::{LONG, ask, grpc, hold, post};
+use crate::kit::{LONG, ask, grpc, hold, post, with_header};
 
 #[test]
 fn page_shows_the_files_that_run() {
@@ -116,6 +120,35 @@ async fn one_middleware_formats_each_default_http_response_and_no_other() {
     assert!(answer.text().contains("urn:distlock:busy"), "{answer:?}");
     let answer = fetch(address, grpc("/layer?id=7")).await.unwrap();
     assert_eq!((answer.header("grpc-status"), answer.text()), (Some("10"), ""));
+}
+
+#[tokio::test]
+async fn error_format_keeps_all_headers_but_those_of_the_old_body() {
+    let locks = LockClient::in_memory();
+    let _held = hold(&locks, "sku").await;
+    let lock = LockLayer::new(&locks, "sku").wait(Duration::ZERO);
+    let added =
+        [("set-cookie", "a=1"), ("set-cookie", "b=2"), ("x-request-id", "7"), ("etag", "\"1\"")];
+    let app = Router::new()
+        .route("/", on_post(async || ()).route_layer(lock))
+        .layer(map_response(
+            move |response: Response| async move { (AppendHeaders(added), response) },
+        ))
+        .layer(CorsLayer::permissive())
+        .layer(CompressionLayer::new());
+    let address = serve(error_format::around(app)).await;
+
+    for encoding in ["identity", "gzip"] {
+        let request = with_header(post("/"), "accept-encoding", encoding);
+        let answer = fetch(address, request).await.unwrap();
+
+        assert_eq!(answer.text(), r#"{"error":"Locked"}"#);
+        assert_eq!(answer.header("access-control-allow-origin"), Some("*"));
+        assert_eq!(answer.header("x-request-id"), Some("7"));
+        assert_eq!(answer.headers.get_all("set-cookie").iter().count(), 2);
+        assert_eq!(answer.header("content-type"), Some("application/json"));
+        assert_eq!((answer.header("content-encoding"), answer.header("etag")), (None, None));
+    }
 }
 
 #[tokio::test]
