@@ -144,6 +144,7 @@ pub(crate) struct ObserveArguments {
     /// Look again after TIME, to see which holders do not renew
     ///
     /// TIME should be a little more than half of the lease. Redis shows a dead holder without this.
+    /// ZooKeeper does not show one even with this.
     #[arg(long, value_name = "TIME", value_parser = duration::parse)]
     observe: Option<Duration>,
 }

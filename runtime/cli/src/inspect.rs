@@ -26,7 +26,7 @@ pub(crate) async fn inspect(
         hint_at_pattern(&lock);
     }
     if !lock.is_judged() {
-        say(OBSERVE);
+        hint_at_observing(locks);
     }
     Ok(0)
 }
@@ -62,6 +62,13 @@ pub(crate) fn hint_at_pattern(lock: &LockReport) {
     }
 }
 
+/// ZooKeeper does not show renewals, so observing would make a dead holder seem confirmed as alive.
+pub(crate) fn hint_at_observing(locks: &LockClient) {
+    if !locks.address().starts_with("zookeeper") {
+        say(OBSERVE);
+    }
+}
+
 fn holder(report: &HolderReport) -> String {
     let (holder, state) = (&report.holder, report.state);
     let mut facts = vec![who(holder.owner()), kind(holder.owner().kind())];
@@ -87,4 +94,4 @@ fn waiter(report: &WaiterReport) -> String {
 }
 
 /// The remedy for holders that are not judged.
-pub(crate) const OBSERVE: &str = "to see whether holders are alive, pass --observe with a little more than half of their lease, as in --observe 6s";
+const OBSERVE: &str = "to see whether holders are alive, pass --observe with a little more than half of their lease, as in --observe 6s";

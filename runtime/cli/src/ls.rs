@@ -36,7 +36,7 @@ pub(crate) async fn list(locks: &LockClient, arguments: &ListArguments) -> Resul
     }
     overview.notes.iter().for_each(say);
     if overview.locks.iter().any(|lock| !lock.is_judged()) {
-        say(inspect::OBSERVE);
+        inspect::hint_at_observing(locks);
     }
     Ok(0)
 }

@@ -101,7 +101,8 @@ impl LockClient {
 
 impl Survey {
     /// Makes [`once`](Self::once) check again after `time`, to find locks that are not renewed. Use
-    /// a little more than half a lease. Only Redis shows a dead holder without this.
+    /// a little more than half a lease. Only Redis shows a dead holder without this. On ZooKeeper,
+    /// a dead holder looks alive until its session expires, however long it is watched.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {

@@ -116,4 +116,4 @@ impl Overview {
 /// The note for holders that are not [judged](super::HolderReport::is_judged).
 pub(super) const NOT_JUDGED: &str = "It is not yet known whether all holders are alive: a dead or \
                                      frozen holder looks alive until it has been watched for half \
-                                     of its lease.";
+                                     of its lease, or on ZooKeeper until its session expires.";

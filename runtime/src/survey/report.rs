@@ -90,7 +90,8 @@ pub struct HolderReport {
     /// Whether the hold is known to be the term of a [leader](crate::jobs::Leader).
     pub is_leader: bool,
     /// False if its state would be `Held` even if it were dead: it cannot be asked, and was not
-    /// [watched](super::Survey::observe) for long enough.
+    /// [watched](super::Survey::observe) for long enough. On ZooKeeper, watching reveals nothing,
+    /// so a holder may be dead even if this is true.
     pub is_judged: bool,
 }
 

@@ -362,6 +362,22 @@ fn on_postgres_locks_with_waiters_come_first_and_unjudged_holders_are_admitted()
     assert!(text(&distlock("ls --json").stdout).contains("\"judged\":false"));
 }
 
+#[cfg(feature = "zookeeper")]
+#[test]
+fn on_zookeeper_observing_is_not_advised() {
+    let (place, server) = (Place::shared(), testkit::ZookeeperServer::start());
+    let url = format!("zookeeper://{}/locks", server.address());
+    let mut holder = Service::start(&url, "web-1");
+    holder.hold("a", LockOptions::new());
+
+    for words in ["ls", "inspect a"] {
+        let said = output(place.distlock(words).env("DISTLOCK_URL", &url));
+
+        assert!(text(&said.stdout).contains("web-1"), "{said:?}");
+        assert!(!text(&said.stderr).contains("--observe"), "{said:?}");
+    }
+}
+
 #[test]
 fn count_of_holders_that_was_cut_says_so() {
     let place = Place::alone();
