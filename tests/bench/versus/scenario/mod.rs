@@ -14,6 +14,7 @@ use crate::station;
 
 mod contended;
 mod flash_sale;
+mod fleet;
 mod handover;
 mod limited;
 mod overload;
@@ -86,7 +87,7 @@ fn with_contestant<F: Future<Output = ()>>(job: &Job, body: impl FnOnce(Contesta
 const LEASE: Duration = Duration::from_secs(10);
 const LONGEST_JOB: Duration = Duration::from_secs(90);
 
-static ALL: [Scenario; 16] = [
+static ALL: [Scenario; 18] = [
     Scenario { name: "uncontended", measure: uncontended::measure, work: uncontended::work },
     Scenario {
         name: "uncontended-one-thread",
@@ -101,6 +102,12 @@ static ALL: [Scenario; 16] = [
     Scenario { name: "contended-share", measure: contended::measure_share, work: contended::work },
     Scenario { name: "contended-rate", measure: contended::measure_rate, work: contended::work },
     Scenario { name: "flash-sale", measure: flash_sale::measure, work: flash_sale::work },
+    Scenario { name: "fleet-one-key", measure: fleet::measure_one_key, work: fleet::work_one_key },
+    Scenario {
+        name: "fleet-many-keys",
+        measure: fleet::measure_many_keys,
+        work: fleet::work_many_keys,
+    },
     Scenario { name: "overload", measure: overload::measure, work: overload::work },
     Scenario { name: "local-handoff", measure: contended::measure_turns, work: contended::work },
     Scenario { name: "hand-over", measure: handover::measure, work: handover::work },
