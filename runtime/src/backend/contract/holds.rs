@@ -17,6 +17,7 @@ on_every_store! {
     a_renewal_never_revives_a_lock: Leases,
     a_renewal_sets_the_lease: Leases,
     a_renewal_shortens_a_lease_if_it_says_so: Leases,
+    a_renewal_that_shortens_to_an_instant_reports_no_loss: Leases,
     a_request_does_nothing_before_it_is_polled,
     an_inspection_tells_owner_and_time,
     any_key_works,
@@ -81,6 +82,20 @@ async fn a_renewal_shortens_a_lease_if_it_says_so(store: &dyn TestStore) {
     assert_eq!(channel.renew(&[renewal]).await.unwrap(), [Renewed::Renewed]);
     let holder = channel.inspect(&"k".into()).await.unwrap().unwrap();
     assert!(holder.remaining <= LEASE / 3, "{holder:?}");
+}
+
+/// This is the release of work that ends just before its `min_hold`.
+async fn a_renewal_that_shortens_to_an_instant_reports_no_loss(store: &dyn TestStore) {
+    let channel = store.channel().await;
+    hold(&*channel, &lock("k", "ours")).await;
+    for (lock, expected) in [
+        (lock("free", "ours"), Renewed::Gone),
+        (lock("k", "theirs"), Renewed::Taken),
+        (lock("k", "ours"), Renewed::Renewed),
+    ] {
+        let renewal = Renewal { lock, lease: Duration::from_micros(1), shortens: true };
+        assert_eq!(channel.renew(&[renewal]).await.unwrap(), [expected]);
+    }
 }
 
 async fn a_batch_of_renewals_has_an_answer_for_each(store: &dyn TestStore) {

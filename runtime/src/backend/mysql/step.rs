@@ -168,14 +168,21 @@ impl Tables {
             let (ours, ends) = (rows.join(" OR "), self.after(lease));
             let ends = if shortens { ends } else { format!("GREATEST(expires, {ends})") };
             format!(
-                "UPDATE {locks} FORCE INDEX (PRIMARY) SET expires = {ends} WHERE ({ours}) AND expires > {now}; "
+                "UPDATE {locks} FORCE INDEX (PRIMARY) SET expires = {ends} WHERE ({ours}) AND expires > {now}"
             )
         });
         let keys: Vec<_> = batch.iter().map(|renewal| Arc::clone(&renewal.lock.key)).collect();
-        let (updates, names) = (updates.collect::<String>(), literals(&keys));
-        let sql = format!(
-            "{updates}SELECT name, owner, {left} FROM {locks} WHERE name IN ({names}) AND {held}"
-        );
+        let (updates, names) = (updates.collect::<Vec<_>>().join("; "), literals(&keys));
+        let read =
+            format!("SELECT name, owner, {left} FROM {locks} WHERE name IN ({names}) AND {held}");
+        // A renewal that shortens ends a hold. Its new lease may be over before a later read, which
+        // would then report a loss. Any other renewal must read afterwards: an earlier read would
+        // confirm a lock that expires before the `UPDATE` reaches it.
+        let sql = if batch.iter().all(|renewal| renewal.shortens) {
+            format!("{read}; {updates}")
+        } else {
+            format!("{updates}; {read}")
+        };
         self.writing(&keys, &sql)
     }
 
