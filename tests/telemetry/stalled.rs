@@ -79,8 +79,8 @@ async fn blocked_recorder_costs_no_lock_and_no_count() {
     if testkit::ran_in_own_process() {
         return;
     }
-    let gone = Arc::new(AtomicU64::new(0));
-    metrics::set_global_recorder(CountsGone(Arc::clone(&gone))).unwrap();
+    let counts = CountsLosses::default();
+    metrics::set_global_recorder(counts.clone()).unwrap();
     let server = RedisServer::start();
     let (locks, kept) = holding(server.url()).await;
     let mut redis = server.connection().await;
@@ -95,7 +95,12 @@ async fn blocked_recorder_costs_no_lock_and_no_count() {
 
     drain();
     let failed = || locks.stats().failed_releases;
-    eventually("all are counted", LONG, async || gone.load(Ordering::Relaxed) == failed()).await;
+    eventually("all are counted", LONG, async || {
+        let [gone, taken] = [&counts.gone, &counts.taken].map(|it| it.load(Ordering::Relaxed));
+        let lost = locks.stats().locks.iter().map(|lock| lock.lost).sum();
+        [gone, taken, lost] == [failed(); 3]
+    })
+    .await;
     assert!(failed() > 0);
 }
 
@@ -235,15 +240,21 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for LogsAll {
     }
 }
 
-/// Counts the releases that found their lock gone.
-#[derive(Debug)]
-struct CountsGone(Arc<AtomicU64>);
+/// Counts the releases that found their lock gone, and the locks that were taken.
+#[derive(Clone, Debug, Default)]
+struct CountsLosses {
+    gone: Arc<AtomicU64>,
+    taken: Arc<AtomicU64>,
+}
 
-impl Recorder for CountsGone {
+impl Recorder for CountsLosses {
     fn register_counter(&self, key: &Key, _: &Metadata<'_>) -> Counter {
         write(key.name().to_owned());
-        let is_gone = key.labels().any(|label| label.value() == "gone");
-        if is_gone { Counter::from_arc(Arc::clone(&self.0)) } else { Counter::noop() }
+        match key.labels().find(|label| label.key() == "cause").map(|label| label.value()) {
+            Some("gone") => Counter::from_arc(Arc::clone(&self.gone)),
+            Some("taken") => Counter::from_arc(Arc::clone(&self.taken)),
+            _ => Counter::noop(),
+        }
     }
 
     fn register_gauge(&self, _: &Key, _: &Metadata<'_>) -> Gauge {

@@ -37,7 +37,8 @@ pub struct LockStats {
     pub acquired: u64,
     /// How many calls got an error instead, including try-locks that found the lock held.
     pub failed: u64,
-    /// How many locks were lost before their work finished.
+    /// How many locks were lost before their work finished, including those that the release found
+    /// gone.
     pub lost: u64,
     /// How many locked functions were cancelled by their callers. [`finish`](crate::tasks::finish)
     /// prevents that.

@@ -13,6 +13,8 @@ use super::overload::Refusals;
 use super::timeouts::Timeouts;
 use crate::lease::{HoldEnd, Lease};
 use crate::util::clock::{Timestamp, nanos};
+use crate::util::name_id::NameId;
+use crate::util::own_thread;
 
 /// The locks of a client, by name.
 #[derive(Debug)]
@@ -25,7 +27,7 @@ pub(crate) struct LocksByName {
     /// Caches the last lookup, because the next one is usually for the same name.
     last: NameId,
     pub(crate) timeouts: Timeouts,
-    /// Releases without an answer, or of a lock that was gone. A release does not know its name.
+    /// Releases without an answer, or of a lock that was gone.
     pub(crate) failed_releases: u64,
 }
 
@@ -40,10 +42,6 @@ pub(crate) struct Call<'a> {
     pub(crate) is_tentative: bool,
 }
 
-/// The index of a name. Valid for one client, for its whole lifetime.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct NameId(u32);
-
 /// The counters of one lock name, since the client was created.
 #[derive(Clone, Debug)]
 pub(crate) struct Counts {
@@ -57,6 +55,9 @@ pub(crate) struct Counts {
     pub(crate) failed: u64,
     /// Locks that were lost before their work finished.
     pub(crate) lost: u64,
+    /// Those of the `lost` locks that the reporter adds to the metrics, see
+    /// [`LocksByName::lost_at_release`].
+    pub(crate) lost_in_background: u64,
     /// Locked functions that their callers dropped half-way.
     pub(crate) dropped_bodies: u64,
     /// Whether a locked function with `OnLost::Signal` has begun inside a lock that would drop it.
@@ -219,6 +220,22 @@ impl LocksByName {
         counts.held += u128::from(held);
     }
 
+    /// Records a loss that only the release has found. Returns the lock's name if the calling thread
+    /// is to add the loss to the metrics.
+    ///
+    /// A thread that keeps locks alive must not call the recorder, and its queue of events can
+    /// overflow. So it leaves the loss to the reporter, as it does its renewals.
+    pub(crate) fn lost_at_release(&mut self, id: NameId) -> Option<Name> {
+        self.failed_releases += 1;
+        let counts = self.get_mut(id);
+        counts.lost += 1;
+        if own_thread::is_current() {
+            counts.lost_in_background += 1;
+            return None;
+        }
+        Some(counts.name.clone())
+    }
+
     /// A caller gets an error instead of its lock.
     pub(crate) fn failed(&mut self, name: &Name) {
         let id = self.id(name);
@@ -255,19 +272,11 @@ impl LocksByName {
 
     #[cold]
     fn add(&mut self, name: Name) -> NameId {
-        let id = NameId(self.counts.len() as u32);
+        let id = NameId::new(self.counts.len());
         self.ids.insert(name.clone(), id);
         self.counts.push(Counts::new(name));
         self.waits.push(HashMap::default());
         id
-    }
-}
-
-impl NameId {
-    pub(crate) const UNNAMED: Self = Self(0);
-
-    pub(crate) fn index(self) -> usize {
-        self.0 as usize
     }
 }
 
@@ -280,6 +289,7 @@ impl Counts {
             acquired: 0,
             failed: 0,
             lost: 0,
+            lost_in_background: 0,
             dropped_bodies: 0,
             was_overruled: false,
             had_unawaited_release: false,
@@ -317,8 +327,8 @@ impl Counts {
 impl Snapshot {
     /// Whether any call has used the name.
     pub(crate) fn is_used(&self) -> bool {
-        let Counts { waiting, has_stood_by, acquired, failed, .. } = self.counts;
-        waiting > 0 || has_stood_by || acquired > 0 || failed > 0
+        let Counts { waiting, has_stood_by, acquired, failed, lost, .. } = self.counts;
+        waiting > 0 || has_stood_by || acquired > 0 || failed > 0 || lost > 0
     }
 }
 

@@ -1,5 +1,5 @@
-//! Updates the metrics that no call records: how many locks are held, for how long, and how often
-//! they were renewed.
+//! Updates the metrics that no call records: how many locks are held, for how long, how often they
+//! were renewed, and the losses that the driver's releases have found.
 //!
 //! A scrape may come at any time, even while all locked functions sleep. So one thread records these
 //! metrics every second. It combines all clients of the process, because they would overwrite each
@@ -31,10 +31,11 @@ struct Registry {
     process: u32,
 }
 
-/// A client, with the confirmed and failed `renewals` already reported for each name.
+/// A client, and how far its counters are reported.
 struct Client {
     source: Weak<dyn Reported>,
-    renewals: Vec<[u64; 2]>,
+    /// For each name: confirmed renewals, failed renewals, and losses.
+    reported: Vec<[u64; 3]>,
 }
 
 /// Reports on a client from now on, as long as it lives.
@@ -63,7 +64,7 @@ fn run() {
         thread::sleep(INTERVAL);
         let mut registry = registry();
         let new_clients = mem::take(&mut registry.new_clients).into_iter();
-        clients.extend(new_clients.map(|source| Client { source, renewals: Vec::new() }));
+        clients.extend(new_clients.map(|source| Client { source, reported: Vec::new() }));
         clients.retain(|client| client.source.strong_count() > 0);
         let is_last = clients.is_empty();
         if is_last {
@@ -82,19 +83,20 @@ fn run() {
 /// their gauges set to zero.
 fn report(clients: &mut [Client], names: &mut HashMap<Name, Gauges>) {
     let before = mem::take(names);
-    for Client { source, renewals } in clients {
+    for Client { source, reported } in clients {
         let Some(source) = source.upgrade() else { continue };
         for (index, snapshot) in source.by_name().into_iter().enumerate() {
-            if index == renewals.len() {
-                renewals.push([0; 2]);
+            if index == reported.len() {
+                reported.push([0; 3]);
             }
             if !snapshot.is_used() {
                 continue;
             }
             let counts = &snapshot.counts;
-            let now = [counts.renewed, counts.failed_renewals];
-            let [renewed, failed] = mem::replace(&mut renewals[index], now);
+            let now = [counts.renewed, counts.failed_renewals, counts.lost_in_background];
+            let [renewed, failed, lost] = mem::replace(&mut reported[index], now);
             metrics::renewals(&counts.name, now[0] - renewed, now[1] - failed);
+            metrics::lost_in_background(&counts.name, now[2] - lost);
             names.entry(counts.name.clone()).or_default().add(&snapshot);
         }
     }

@@ -11,6 +11,7 @@ use crate::lease::Lease;
 use crate::observe::by_name::{Call, Counts, Snapshot};
 use crate::protocol::hold::{Granted, HoldState, Loss};
 use crate::util::clock::Timestamp;
+use crate::util::name_id::NameId;
 
 /// What is due for the holds of a client.
 #[derive(Debug, Default)]
@@ -39,10 +40,10 @@ impl LockTable {
         lease: Arc<Lease>,
         call: Call<'_>,
         now: Timestamp,
-    ) -> HoldId {
+    ) -> (HoldId, NameId) {
         self.add_hold(hold.next_step(), now);
         let (tag, overlong_at) = self.stats.hold_begins(call, &lease);
-        self.watchdog.insert(hold, lease, tag, overlong_at)
+        (self.watchdog.insert(hold, lease, tag, overlong_at), tag.name)
     }
 
     /// Keeps a tentative hold for its locked function: it enters the statistics as asked for at
@@ -173,7 +174,7 @@ mod tests {
         let lease = Arc::new(Lease::new(lock, Clock::Boot, now, &hold, None));
         let call =
             Call { name: &Name::UNNAMED, begun_at: now, is_election: false, is_tentative: false };
-        (table.hold_begins(hold, Arc::clone(&lease), call, now), lease)
+        (table.hold_begins(hold, Arc::clone(&lease), call, now).0, lease)
     }
 
     /// Checks each kind of reply against holds that began after the renewal was sent.

@@ -148,14 +148,14 @@ pub(crate) fn note_reply(
         // After the deadline, the lease may have ended while the release was on its way.
         (
             Ok(Released::Foreign | Released::Gone | Released::Taken),
-            Logs::FailureOrLoss(deadline),
+            Logs::FailureOrLoss(deadline, name),
         ) if client.now() < deadline => {
             client.recent.lost(lock, Loss::Taken);
-            client.table().stats.failed_releases += 1;
-            telemetry::release_found_gone(lock);
+            let name = client.table().stats.lost_at_release(name);
+            telemetry::release_found_gone(name.as_ref(), lock);
             return true;
         }
-        (Err(error), Logs::Failure | Logs::FailureOrLoss(_)) => {
+        (Err(error), Logs::Failure | Logs::FailureOrLoss(..)) => {
             client.table().stats.failed_releases += 1;
             telemetry::release_unanswered(lock, error);
         }
@@ -274,7 +274,7 @@ impl SentRelease {
             self.client.update(|table| table.releases.answered_directly(self.id, reply, now));
         // If the driver has sent the release too, `Gone` does not prove that the lock was lost.
         let logs = match self.logs {
-            Logs::FailureOrLoss(_) if !is_first => Logs::Failure,
+            Logs::FailureOrLoss(..) if !is_first => Logs::Failure,
             logs => logs,
         };
         note_reply(&self.client, &self.lock, logs, reply);

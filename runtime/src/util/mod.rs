@@ -10,6 +10,7 @@ mod muted;
 pub(crate) mod mutex;
 #[cfg(feature = "__simulator")]
 mod mutex_order;
+pub(crate) mod name_id;
 pub(crate) mod on_wake;
 pub(crate) mod own_thread;
 pub(crate) mod owner_id;

@@ -40,7 +40,6 @@ pub(crate) fn mute() {
 }
 
 /// Whether the calling code runs on such a thread.
-#[cfg(any(feature = "metrics", feature = "tracing"))]
 pub(crate) fn is_current() -> bool {
     IS_CURRENT.get()
 }

@@ -41,3 +41,24 @@ fn renewal_that_overtakes_a_slow_one_counts_from_its_send() {
         assert!((LEASE - seconds(5)..=holders[0].1).contains(&guard.remaining()));
     });
 }
+
+/// The second release finds the lock gone, but only because the first has freed it.
+#[test]
+fn repeated_release_counts_no_loss() {
+    play(async |network| {
+        let client = network.client().await;
+        for is_awaited in [true, false] {
+            let guard = client.lock(key()).acquire().await.unwrap();
+            network.next("release", Fault::ReplyLost);
+            if is_awaited {
+                guard.release().await.unwrap()
+            } else {
+                drop(guard)
+            }
+            sleep(LEASE).await;
+        }
+
+        let stats = client.stats();
+        assert_eq!((stats.failed_releases, stats.locks.iter().map(|it| it.lost).sum()), (2, 0_u64));
+    });
+}

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use distlock::layer::LockLayer;
-use distlock::settings::OnLost;
+use distlock::settings::{OnLost, Release};
 use distlock::testing::MemoryStore;
 use distlock::{
     HeldLock, LockClient, LockError, LockErrorKind, LockKey, LockRequest, distributed_lock,
@@ -407,6 +407,45 @@ async fn store_that_is_down_counts_and_so_does_running_unlocked() {
     );
 }
 
+#[tokio::test(start_paused = true)]
+async fn loss_that_only_the_release_finds_counts_once_under_its_name() {
+    #[distributed_lock(key = "attribute", client = locks)]
+    async fn lose(locks: &LockClient, store: &MemoryStore) -> Result<(), LockError> {
+        store.remove("attribute");
+        Ok(())
+    }
+    let book = Book::default();
+    let _here = set_default_local_recorder(&book);
+    let (locks, store) = shop();
+    let request = |key: &'static str| locks.lock(LockKey::literal(key));
+    let remove = async |held: HeldLock| store.remove(held.key());
+
+    lose(&locks, &store).await.unwrap();
+    request("background").release(Release::Background).run(remove).await.unwrap();
+    let guard = request("guard").acquire().await.unwrap();
+    store.remove("guard");
+    drop(guard);
+    let handler = service_fn(|_: Request<Body>| {
+        store.remove("layer");
+        async { Ok::<_, Infallible>(Response::new(Body::empty())) }
+    });
+    let route = ServiceBuilder::new().layer(LockLayer::new(&locks, "layer")).service(handler);
+    route.oneshot(Request::new(Body::empty())).await.unwrap();
+    request("min_hold").min_hold(seconds(5)).run(remove).await.unwrap();
+    let both = locks.lock_all([lock_key!("kept"), lock_key!("several")]);
+    both.run(|_| async { store.remove("several") }).await.unwrap();
+    request("strict").strict().run(remove).await.unwrap_err();
+    sleep(seconds(60)).await;
+
+    let names = ["attribute", "background", "guard", "layer", "min_hold", "several", "strict"];
+    let mut counts = book.counts();
+    counts.retain(|series| series.starts_with("distlock_lost_total"));
+    assert_eq!(counts, names.map(|name| format!("distlock_lost_total lock={name} cause=taken 1")));
+    for lock in locks.stats().locks {
+        assert_eq!(lock.lost, u64::from(lock.name != "kept"), "{lock:?}");
+    }
+}
+
 /// A failed release is counted, but does not fail the call.
 #[tokio::test]
 async fn failed_releases_count() {
@@ -426,6 +465,7 @@ async fn failed_releases_count() {
         [
             "distlock_acquires_total lock=unnamed outcome=acquired 1",
             "distlock_failed_releases_total cause=gone 1",
+            "distlock_lost_total lock=unnamed cause=taken 1",
         ]
     );
 
@@ -439,6 +479,7 @@ async fn failed_releases_count() {
             "distlock_acquires_total lock=unnamed outcome=acquired 2",
             "distlock_failed_releases_total cause=gone 1",
             "distlock_failed_releases_total cause=unanswered 1",
+            "distlock_lost_total lock=unnamed cause=taken 1",
         ]
     );
 }

@@ -249,8 +249,11 @@ pub(crate) fn release_unanswered(lock: &Lock, error: &StoreError) {
 }
 
 /// A release found the lock already gone, so the locked function may have overlapped with another
-/// holder.
-pub(crate) fn release_found_gone(lock: &Lock) {
+/// holder. Without a `name`, the reporter counts the loss.
+pub(crate) fn release_found_gone(name: Option<&Name>, lock: &Lock) {
+    if let Some(name) = name {
+        metrics::lost(name, "taken");
+    }
     metrics::release_failed("gone");
     if within_limit!(WARN, "more locks were gone at their release", "distlock.locks") {
         event!(
