@@ -30,17 +30,6 @@ groups:
             The store lost it (a restart without data, a failover, an eviction), or somebody freed it by force. Two
             callers may have worked concurrently.
 
-      - alert: DistlockGone
-        expr: |
-          increase(distlock_failed_releases_total{cause="gone"}[5m]) > 0
-          or (distlock_failed_releases_total{cause="gone"} > 0
-            unless distlock_failed_releases_total{cause="gone"} == last_over_time(distlock_failed_releases_total{cause="gone"}[1h] offset 5m))
-        labels:
-          severity: critical
-        annotations:
-          summary: 'A lock was gone when its holder on {{ $labels.instance }} released it'
-          description: The log names it. Two callers may have worked concurrently.
-
       - alert: DistlockExpired
         expr: |
           increase(distlock_lost_total{cause="expired"}[5m]) > 0

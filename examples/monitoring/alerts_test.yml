@@ -18,8 +18,6 @@ tests:
         values: '0x29 1x30'
       - series: 'distlock_lost_total{lock="stock", cause="expired", instance="a"}'
         values: '0x29 1x30'
-      - series: 'distlock_failed_releases_total{cause="gone", instance="a"}'
-        values: '0x29 1x30'
       # None of these series should fire an alert.
       - series: 'distlock_acquires_total{lock="stock", outcome="busy", instance="a"}'
         values: '0+1x60'
@@ -33,7 +31,7 @@ tests:
         exp_samples: []
       - expr: count by (alertname, severity) (ALERTS{alertstate="firing", instance="a"})
         eval_time: 31m
-        exp_samples: &all_five
+        exp_samples: &all_four
           - labels: '{alertname="DistlockUnlocked", severity="critical"}'
             value: 1
           - labels: '{alertname="DistlockBackend", severity="warning"}'
@@ -41,8 +39,6 @@ tests:
           - labels: '{alertname="DistlockTaken", severity="critical"}'
             value: 1
           - labels: '{alertname="DistlockExpired", severity="warning"}'
-            value: 1
-          - labels: '{alertname="DistlockGone", severity="critical"}'
             value: 1
       - expr: ALERTS
         eval_time: 40m
@@ -59,12 +55,10 @@ tests:
         values: '_x29 1x30'
       - series: 'distlock_lost_total{lock="stock", cause="expired", instance="a"}'
         values: '_x29 1x30'
-      - series: 'distlock_failed_releases_total{cause="gone", instance="a"}'
-        values: '_x29 1x30'
     promql_expr_test:
       - expr: count by (alertname, severity) (ALERTS{alertstate="firing", instance="a"})
         eval_time: 31m
-        exp_samples: *all_five
+        exp_samples: *all_four
       - expr: ALERTS
         eval_time: 40m
         exp_samples: []
