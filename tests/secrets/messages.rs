@@ -76,13 +76,19 @@ fn stores_with_a_driver_judge_hosts_as_redis_does() {
 
 #[test]
 fn parameter_is_named_only_if_it_has_the_form_of_one() {
+    let hidden = "*** (its name may hold a password)";
     for (parameter, named) in [
         ("allowPublicKeyRetrieval=true", "allowPublicKeyRetrieval"),
         ("sentinel.password=PW", "sentinel.password"),
-        ("password:PW", "*** (not name=value)"),
-        ("password%3DPW==", "*** (not name=value)"),
-        ("passwordPW=PW", "*** (not name=value)"),
-        ("PW", "*** (not name=value)"),
+        ("options[statement_timeout]=5s", "options[statement_timeout]"),
+        ("options%5Bsearch_path%5D=shop", "options[search_path]"),
+        ("allowNativePasswords=true", hidden),
+        ("password[PW]=PW", hidden),
+        ("options[password]PW=PW", hidden),
+        ("password:PW", hidden),
+        ("password%3DPW==", hidden),
+        ("passwordPW=PW", hidden),
+        ("PW", hidden),
     ] {
         let locks = LockClient::builder().url(format!("redis://db/?{parameter}")).build().unwrap();
         assert_eq!(locks.__ignored_parameters(), [named]);

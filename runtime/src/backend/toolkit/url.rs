@@ -233,10 +233,10 @@ impl StoreUrl {
             CONNECT_TIMEOUT
         } else if self.is_doubtful || parameter.follows_secret {
             HIDDEN
-        } else if parameter.is_well_formed() {
+        } else if parameter.has_safe_name() {
             &parameter.name
         } else {
-            "*** (not name=value)"
+            "*** (its name may hold a password)"
         }
     }
 
@@ -300,9 +300,10 @@ impl fmt::Debug for StoreUrl {
 impl Parameter {
     /// Whether the parameter's name is safe to show. If the `=` is lost, the name includes the value,
     /// as in `password:secret`. An `=` may still follow, as part of a password.
-    fn is_well_formed(&self) -> bool {
+    fn has_safe_name(&self) -> bool {
         let name = self.name.to_ascii_lowercase();
-        let is_word = name.chars().all(|sign| sign.is_ascii_alphanumeric() || "_-.".contains(sign));
+        let is_word =
+            name.chars().all(|sign| sign.is_ascii_alphanumeric() || "_-.[]".contains(sign));
         let after_pass = name.split_once("pass").or_else(|| name.split_once("pwd"));
         is_word
             && after_pass.is_none_or(|(_, rest)| matches!(rest, "" | "wd" | "word"))
