@@ -160,7 +160,11 @@ impl LockError {
         match self.0.kind {
             Kind::Backend | Kind::InvalidKey => self.0.is_permanent,
             Kind::Config | Kind::ForeignValue | Kind::NotInstalled | Kind::Reentrant => true,
-            _ => false,
+            Kind::HoldLimit
+            | Kind::Lost { .. }
+            | Kind::QueueFull
+            | Kind::ShutDown
+            | Kind::Timeout => false,
         }
     }
 
@@ -359,14 +363,20 @@ impl LockError {
     /// redelivery.
     #[must_use]
     pub fn is_retryable(&self) -> bool {
-        !self.0.is_permanent
-            && matches!(
-                self.0.kind,
-                LockErrorKind::Timeout
-                    | LockErrorKind::QueueFull
-                    | LockErrorKind::Backend
-                    | LockErrorKind::Lost { completed: false }
-            )
+        use LockErrorKind as Kind;
+        match self.0.kind {
+            Kind::Backend | Kind::Lost { completed: false } | Kind::QueueFull | Kind::Timeout => {
+                !self.0.is_permanent
+            }
+            Kind::Config
+            | Kind::ForeignValue
+            | Kind::HoldLimit
+            | Kind::InvalidKey
+            | Kind::Lost { completed: true }
+            | Kind::NotInstalled
+            | Kind::Reentrant
+            | Kind::ShutDown => false,
+        }
     }
 }
 

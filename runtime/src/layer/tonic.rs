@@ -53,6 +53,13 @@ fn has_interrupted_work(error: &LockError) -> bool {
             let was_held = error.key().is_some() && error.waited().is_none();
             was_held || !Scope::current().is_empty()
         }
-        _ => false,
+        LockErrorKind::Backend
+        | LockErrorKind::Config
+        | LockErrorKind::ForeignValue
+        | LockErrorKind::InvalidKey
+        | LockErrorKind::NotInstalled
+        | LockErrorKind::QueueFull
+        | LockErrorKind::Reentrant
+        | LockErrorKind::Timeout => false,
     }
 }
