@@ -41,6 +41,8 @@ use crate::state::ClientState;
 /// - [`acquire`](Self::acquire) returns a guard, which holds the lock until you release or drop it.
 ///   Your code keeps running if the lock is lost.
 /// - [`try_acquire`](Self::try_acquire) returns a guard too, or `None` instead of waiting.
+// Do not implement `IntoFuture`. `let _guard = locks.lock(key).await;` would then compile, but bind a
+// `Result`. The code after it would ignore a timeout, and run beside the lock's holder.
 #[derive(Clone)]
 #[must_use = "a request does nothing until it is acquired or run"]
 pub struct LockRequest {
