@@ -282,7 +282,7 @@ impl Fault {
     message = "`{Self}` cannot be a part of a lock key",
     label = "has a placeholder whose value is not `Display`",
     note = "a part of a key is rendered by `Display`; name a field or a method that has it, as in `<order.id>` or `<name.as_str()>`",
-    note = "an `Option` does not implement `Display`, so decide what `None` means: with `unwrap_or`, all calls with `None` share one lock; with the attribute's `when`, they run unlocked"
+    note = "an `Option` does not implement `Display`, so decide what `None` means: with `unwrap_or`, all calls with `None` share one lock; with `<id.as_ref().unwrap()>` in the key and `when = id.is_some()` in the attribute, they run unlocked"
 )]
 pub trait KeyPart: Display {}
 

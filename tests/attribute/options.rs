@@ -322,6 +322,20 @@ async fn when_decides_whether_to_lock() {
     assert_eq!(sometimes(&client, 6).await.unwrap(), (true, true));
 }
 
+/// As the error for an `Option` in a key advises.
+#[distributed_lock(key = "attr:some:<id.as_ref().unwrap()>", when = id.is_some(), client = client)]
+async fn if_some(client: &LockClient, id: Option<String>) -> Result<bool, LockError> {
+    Ok(held(client, "attr:some:7").await)
+}
+
+#[tokio::test]
+async fn key_is_not_evaluated_if_when_is_false() {
+    let client = LockClient::in_memory();
+
+    assert!(!if_some(&client, None).await.unwrap());
+    assert!(if_some(&client, Some("7".to_owned())).await.unwrap());
+}
+
 #[distributed_lock(keys = ["attr:account:<from>", lock_key!("attr:account:<to>")], client = client)]
 async fn transfer(client: &LockClient, from: u64, to: u64) -> Result<(bool, bool), LockError> {
     let both = [from, to].map(|id| format!("attr:account:{id}"));
