@@ -8,6 +8,7 @@ use syn::parse::{ParseStream, Parser};
 use syn::{Error, Expr, ExprLit, Lit, Result, Token};
 
 use crate::diagnostics::{Errors, did_you_mean, list};
+use crate::options::Macro;
 
 /// The options in the attribute's parentheses, in any order.
 #[derive(Default)]
@@ -24,17 +25,11 @@ pub(crate) struct Arg {
     pub(crate) value: Expr,
 }
 
-/// The known options, and the names that other libraries use for them, for suggestions.
-pub(crate) struct Known {
-    pub(crate) options: &'static [&'static str],
-    pub(crate) elsewhere: &'static [(&'static str, &'static str)],
-}
-
 impl Args {
-    pub(crate) fn parse(tokens: TokenStream, known: &Known, errors: &mut Errors) -> Self {
+    pub(crate) fn parse(tokens: TokenStream, target: Macro, errors: &mut Errors) -> Self {
         let mut args = Self::default();
         let parser = |input: ParseStream<'_>| {
-            args.parse_all(input, known, errors);
+            args.parse_all(input, target, errors);
             Ok(())
         };
         if let Err(error) = parser.parse2(tokens) {
@@ -44,9 +39,9 @@ impl Args {
     }
 
     /// Parses `name = value, …` up to the end of `input`.
-    fn parse_all(&mut self, input: ParseStream<'_>, known: &Known, errors: &mut Errors) {
+    fn parse_all(&mut self, input: ParseStream<'_>, target: Macro, errors: &mut Errors) {
         while !input.is_empty() {
-            match parse_arg(input, known) {
+            match parse_arg(input, target) {
                 Parsed::Known(arg) => self.set_once(arg, errors),
                 Parsed::Unknown(error) => errors.push(error),
                 Parsed::Malformed(name, error) => {
@@ -140,14 +135,14 @@ enum Parsed {
     Unknown(Error),
 }
 
-fn parse_arg(input: ParseStream<'_>, known: &Known) -> Parsed {
+fn parse_arg(input: ParseStream<'_>, target: Macro) -> Parsed {
     if !(input.peek(Ident::peek_any) && input.peek2(Token![=]) && !input.peek2(Token![==])) {
-        return not_an_option(input, known);
+        return not_an_option(input, target);
     }
     let word = input.fork().call(Ident::parse_any).map(|name| name.to_string());
     match parse_pair(input) {
-        Ok(arg) if known.options.iter().any(|option| arg.name == option) => Parsed::Known(arg),
-        Ok(arg) => Parsed::Unknown(unknown(&arg.name, known)),
+        Ok(arg) if target.options().any(|option| arg.name == option) => Parsed::Known(arg),
+        Ok(arg) => Parsed::Unknown(unknown(&arg.name, target)),
         Err(error) => Parsed::Malformed(word.unwrap_or_default(), error),
     }
 }
@@ -161,22 +156,21 @@ fn parse_pair(input: ParseStream<'_>) -> Result<Arg> {
     Ok(Arg { name, value: input.parse()? })
 }
 
-fn unknown(name: &Ident, known: &Known) -> Error {
+fn unknown(name: &Ident, target: Macro) -> Error {
     let word = name.to_string();
-    let elsewhere = known.elsewhere.iter().find(|(other, _)| *other == word);
-    let meant = match elsewhere {
-        Some((_, here)) => format!("; it is called `{here}` here"),
+    let meant = match target.translate(&word) {
+        Some(here) => format!("; it is called `{here}` here"),
         // In redis-py it is the lease, and in most other libraries the wait.
         None if word == "timeout" => String::from(
             "; `wait` limits the wait for the lock, and `lease` is how long the lock outlasts a crash",
         ),
-        None => did_you_mean(&word, known.options.iter().copied()),
+        None => did_you_mean(&word, target.options()),
     };
-    let options = list(known.options);
+    let options = list(target.options());
     Error::new_spanned(name, format!("unknown option `{word}`{meant}\nthe options are {options}"))
 }
 
-fn not_an_option(input: ParseStream<'_>, known: &Known) -> Parsed {
+fn not_an_option(input: ParseStream<'_>, target: Macro) -> Parsed {
     if let Ok(text) = input.fork().parse::<syn::LitStr>() {
         let message = format!("options have names: write `key = {}`", text.token());
         return Parsed::Malformed(String::from("key"), Error::new_spanned(&text, message));
@@ -186,10 +180,10 @@ fn not_an_option(input: ParseStream<'_>, known: &Known) -> Parsed {
         return Parsed::Malformed(String::new(), error);
     };
     let word = name.to_string();
-    let error = if known.options.contains(&word.as_str()) {
+    let error = if target.options().any(|option| option == word) {
         Error::new_spanned(&name, format!("`{word}` needs a value: write `{word} = …`"))
     } else {
-        unknown(&name, known)
+        unknown(&name, target)
     };
     Parsed::Malformed(word, error)
 }

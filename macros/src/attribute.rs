@@ -6,17 +6,18 @@ use quote::quote;
 use crate::args::Args;
 use crate::async_block::AsyncBlock;
 use crate::boxed::Boxed;
-use crate::check::{self, KNOWN};
+use crate::check;
 use crate::crate_path;
 use crate::diagnostics::Errors;
 use crate::expand::{self, Site};
 use crate::function::Function;
+use crate::options::Macro;
 use crate::params::Params;
 use crate::settings::Settings;
 
 pub(crate) fn distributed_lock(tokens: &TokenStream, item: &TokenStream) -> TokenStream {
     let mut errors = Errors::default();
-    let args = Args::parse(tokens.clone(), &KNOWN, &mut errors);
+    let args = Args::parse(tokens.clone(), Macro::Attribute, &mut errors);
     let mut function = errors.ok(Function::parse(item.clone()));
     // `#[debug_handler]` copies a method's body into a function without `self`, but our expanded
     // body uses `self`. So swap the attributes and let it see the original method. This cannot work

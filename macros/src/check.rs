@@ -4,7 +4,7 @@ use proc_macro2::{Ident, Span, TokenStream};
 use quote::{ToTokens, quote};
 use syn::{Expr, ExprArray, ExprPath, Lit};
 
-use crate::args::{Arg, Args, Known, literal, source};
+use crate::args::{Arg, Args, literal, source};
 use crate::crate_path::{self, private_module};
 use crate::diagnostics::Errors;
 use crate::function::Kind;
@@ -52,54 +52,6 @@ pub(crate) enum OnUnavailable {
     Error,
     RunUnlocked,
 }
-
-/// The options of the attribute.
-pub(crate) const KNOWN: Known = Known {
-    options: &[
-        "key",
-        "keys",
-        "wait",
-        "lease",
-        "max_hold",
-        "client",
-        "if_busy",
-        "fallback",
-        "fallback_with",
-        "fencing",
-        "guard",
-        "max_holders",
-        "max_waiters",
-        "min_hold",
-        "name",
-        "on_lost",
-        "on_unavailable",
-        "reentrant",
-        "release",
-        "retry_errors",
-        "shared",
-        "strict",
-        "when",
-        "crate",
-    ],
-    elsewhere: &[
-        ("max_wait", "wait"),
-        ("wait_time", "wait"),
-        ("wait_timeout", "wait"),
-        ("acquire_timeout", "wait"),
-        ("ttl", "lease"),
-        ("expire", "lease"),
-        ("expiry", "lease"),
-        ("lease_time", "lease"),
-        ("condition", "when"),
-        ("on_busy", "if_busy"),
-        ("when_busy", "if_busy"),
-        ("default", "fallback"),
-        ("or_else", "fallback_with"),
-        ("held", "guard"),
-        ("lock_at_least_for", "min_hold"),
-        ("permits", "max_holders"),
-    ],
-};
 
 /// Validates all options and builds the `Plan`.
 pub(crate) fn plan(args: &Args, params: &Params, kind: Kind, errors: &mut Errors) -> Option<Plan> {

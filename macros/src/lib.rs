@@ -13,6 +13,7 @@ mod function;
 mod key;
 mod lock_key;
 mod lock_template;
+mod options;
 mod params;
 mod pattern;
 mod placeholder;

@@ -6,37 +6,12 @@ use quote::{quote, quote_spanned};
 use syn::parse::{ParseStream, Parser};
 use syn::{Attribute, LitStr, Result, Token, Visibility};
 
-use crate::args::{Args, Known};
+use crate::args::Args;
 use crate::crate_path::{parse_crate, private_module};
 use crate::diagnostics::Errors;
+use crate::options::Macro;
 use crate::placeholder;
 use crate::settings::Settings;
-
-const KNOWN: Known = Known {
-    options: &[
-        "wait",
-        "lease",
-        "max_hold",
-        "fencing",
-        "max_holders",
-        "max_waiters",
-        "min_hold",
-        "on_lost",
-        "reentrant",
-        "release",
-        "retry_errors",
-        "shared",
-        "strict",
-    ],
-    elsewhere: &[
-        ("max_wait", "wait"),
-        ("ttl", "lease"),
-        ("expire", "lease"),
-        ("lease_time", "lease"),
-        ("lock_at_least_for", "min_hold"),
-        ("permits", "max_holders"),
-    ],
-};
 
 pub(crate) fn lock_template(input: TokenStream) -> TokenStream {
     let mut errors = Errors::default();
@@ -91,7 +66,7 @@ impl Declaration {
             tokens.extend([token]);
         }
         let _semicolon: Option<Token![;]> = input.parse()?;
-        let args = Args::parse(without_comma(tokens, errors), &KNOWN, errors);
+        let args = Args::parse(without_comma(tokens, errors), Macro::LockTemplate, errors);
         let settings = Settings::read(&args, errors);
         Ok(Self { attrs, vis, name, template, settings })
     }

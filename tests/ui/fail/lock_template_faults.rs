@@ -10,5 +10,6 @@ lock_template! {
     pub TWO = "stock:<sku_id>", ttl = "3s";
     pub HOLD = "stock", lease = "20s", max_hold = "10s";
 }
+lock_template!(FOREIGN = "stock", wait_time = "3s", expiry = "10s", condition = true);
 
 fn main() {}
