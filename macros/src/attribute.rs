@@ -61,7 +61,7 @@ fn expand(args: Args, function: Option<&Function>, errors: &mut Errors) -> Optio
                 Some(receiver) => args.with_receiver(receiver),
                 None => args,
             };
-            let plan = check::plan(&args, &boxed.params, kind, errors)?;
+            let plan = check::plan(&args, function, &boxed.params, kind, errors)?;
             let site = Site {
                 params: &boxed.params,
                 output: Some(&boxed.output),
@@ -77,7 +77,7 @@ fn expand(args: Args, function: Option<&Function>, errors: &mut Errors) -> Optio
         }
         (None, Some(block)) => {
             let params = Params::of_async_block(&sig);
-            let plan = check::plan(&args, &params, kind, errors)?;
+            let plan = check::plan(&args, function, &params, kind, errors)?;
             let site = Site {
                 params: &params,
                 output: Some(&block.output),
@@ -96,7 +96,7 @@ fn expand(args: Args, function: Option<&Function>, errors: &mut Errors) -> Optio
             if function.has_attribute(DEBUG_HANDLER) {
                 params.leave_unused_receiver(&function.body);
             }
-            let plan = check::plan(&args, &params, kind, errors)?;
+            let plan = check::plan(&args, function, &params, kind, errors)?;
             let site = Site {
                 params: &params,
                 output: expand::output(&sig),

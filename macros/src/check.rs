@@ -7,12 +7,12 @@ use syn::{Expr, ExprArray, ExprPath, Lit};
 use crate::args::{Arg, Args, literal, source};
 use crate::crate_path::{self, private_module};
 use crate::diagnostics::Errors;
-use crate::function::Kind;
+use crate::function::{Function, Kind};
 use crate::key;
 use crate::params::{Params, Words};
 use crate::placeholder::Scope;
 use crate::settings::{OnLost, Settings};
-use crate::values;
+use crate::{values, warnings};
 
 /// Everything that the expansion needs besides the function.
 pub(crate) struct Plan {
@@ -27,6 +27,8 @@ pub(crate) struct Plan {
     pub(crate) if_busy: Option<Expr>,
     pub(crate) fallback: Fallback,
     pub(crate) guard: Option<Ident>,
+    /// Statements that make the compiler warn of likely mistakes.
+    pub(crate) warnings: TokenStream,
 }
 
 /// The key or keys to lock.
@@ -54,7 +56,13 @@ pub(crate) enum OnUnavailable {
 }
 
 /// Validates all options and builds the `Plan`.
-pub(crate) fn plan(args: &Args, params: &Params, kind: Kind, errors: &mut Errors) -> Option<Plan> {
+pub(crate) fn plan(
+    args: &Args,
+    function: &Function,
+    params: &Params,
+    kind: Kind,
+    errors: &mut Errors,
+) -> Option<Plan> {
     let private = private_module(args.get("crate").and_then(|arg| crate_path::read(arg, errors)));
     let scope = Scope::Function { names: &params.names, receiver: params.receiver.as_ref() };
     let keys = keys(args, &scope, &private, errors);
@@ -70,6 +78,7 @@ pub(crate) fn plan(args: &Args, params: &Params, kind: Kind, errors: &mut Errors
             [("error", OnUnavailable::Error), ("run_unlocked", OnUnavailable::RunUnlocked)];
         values::choice(arg, &choices, errors)
     });
+    let warnings = warnings::of_function(function, args, &settings, &private);
     Some(Plan {
         private,
         kind,
@@ -81,6 +90,7 @@ pub(crate) fn plan(args: &Args, params: &Params, kind: Kind, errors: &mut Errors
         if_busy,
         fallback,
         guard,
+        warnings,
     })
 }
 

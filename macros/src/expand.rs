@@ -131,8 +131,10 @@ fn acquire(plan: &Plan, params: &Params) -> TokenStream {
     let allow = params.allow(&Words::of(key.clone()));
     let values = plan.settings.expressions();
     let borrows = params.borrows(&Words::of(quote!(#key #client #(#values)*)));
+    let warnings = &plan.warnings;
     let acquire = quote_spanned! {Span::mixed_site()=>
         {
+            #warnings
             #borrows
             #allow
             let __key = #key;

@@ -4,8 +4,8 @@ use proc_macro2::{Ident, Span, TokenStream, TokenTree};
 use quote::{ToTokens, TokenStreamExt, quote};
 use syn::parse::{ParseStream, Parser};
 use syn::{
-    Attribute, Error, GenericArgument, PathArguments, Result, ReturnType, Signature, Token, Type,
-    Visibility, braced, token,
+    Attribute, Error, FnArg, GenericArgument, PatType, PathArguments, Receiver, Result, ReturnType,
+    Signature, Token, Type, Visibility, braced, token,
 };
 
 use crate::boxed::{has_bound, is_boxed};
@@ -21,7 +21,7 @@ pub(crate) enum Kind {
 
 /// A function with a body.
 pub(crate) struct Function {
-    attrs: Vec<Attribute>,
+    pub(crate) attrs: Vec<Attribute>,
     vis: Visibility,
     defaultness: Option<Token![default]>,
     pub(crate) sig: Signature,
@@ -40,7 +40,12 @@ impl Function {
             let defaultness: Option<Token![default]> =
                 if input.peek(Token![default]) { Some(input.parse()?) } else { None };
             refuse_other_item(input)?;
-            let sig: Signature = input.parse()?;
+            let mut sig: Signature = input.parse()?;
+            for FnArg::Receiver(Receiver { attrs, .. }) | FnArg::Typed(PatType { attrs, .. }) in
+                &mut sig.inputs
+            {
+                attrs.iter_mut().for_each(allow_expected);
+            }
             if input.peek(Token![;]) {
                 return Err(Error::new_spanned(
                     &sig.ident,

@@ -20,6 +20,7 @@ mod placeholder;
 mod settings;
 mod spans;
 mod values;
+mod warnings;
 
 use proc_macro::TokenStream;
 

@@ -9,6 +9,7 @@ use crate::crate_path::{parse_crate, private_module};
 use crate::diagnostics::Errors;
 use crate::key;
 use crate::placeholder::Scope;
+use crate::warnings;
 
 pub(crate) fn lock_key(input: TokenStream) -> TokenStream {
     let Input { path, receiver, template } = match parse.parse2(input) {
@@ -20,7 +21,10 @@ pub(crate) fn lock_key(input: TokenStream) -> TokenStream {
     let scope = Scope::Open { receiver: receiver.as_ref() };
     let key = key::expand(&template, &scope, &private, &mut errors);
     match (key, errors.into_tokens()) {
-        (Some(key), None) => key,
+        (Some(key), None) => match warnings::of_template(&template, &[], &private) {
+            Some(warning) => quote!({ #warning #key }),
+            None => key,
+        },
         (_, errors) => quote!({ #errors }),
     }
 }

@@ -10,8 +10,10 @@ use crate::args::Args;
 use crate::crate_path::{parse_crate, private_module};
 use crate::diagnostics::Errors;
 use crate::options::Macro;
+use crate::params::allow_expected;
 use crate::placeholder;
 use crate::settings::Settings;
+use crate::warnings;
 
 pub(crate) fn lock_template(input: TokenStream) -> TokenStream {
     let mut errors = Errors::default();
@@ -50,7 +52,8 @@ struct Declaration {
 impl Declaration {
     /// One declaration, up to `;` or the end.
     fn parse(input: ParseStream<'_>, errors: &mut Errors) -> Result<Self> {
-        let attrs = input.call(Attribute::parse_outer)?;
+        let mut attrs = input.call(Attribute::parse_outer)?;
+        attrs.iter_mut().for_each(allow_expected);
         let vis = input.parse()?;
         let name = input.parse().map_err(|error: syn::Error| {
             syn::Error::new(
@@ -89,6 +92,7 @@ impl Declaration {
         let key = Ident::new("key", Span::mixed_site().located_at(name.span()));
         let arguments = arguments.iter().map(|argument| argument.expand(private));
         let options = settings.expand(private, None);
+        let warning = warnings::of_template(template, attrs, private);
         let debug = name.to_string();
         let documented = attrs.iter().any(|attr| attr.path().is_ident("doc"));
         let text_in_docs = format!("The lock `{text}`.");
@@ -105,6 +109,7 @@ impl Declaration {
                 #[doc = #key_doc]
                 #[allow(clippy::unused_self)]
                 #vis fn #key(self, #(#arguments),*) -> #private::LockKey {
+                    #warning
                     #private::KeyBuilder::new(#text)
                         #parts
                         .options(<Self as #private::Template>::options())

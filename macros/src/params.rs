@@ -7,7 +7,7 @@ use proc_macro2::{Ident, Span, TokenStream, TokenTree};
 use quote::{quote, quote_spanned};
 use syn::parse::Parser;
 use syn::spanned::Spanned;
-use syn::{Attribute, FnArg, Meta, Pat, PatType, Receiver, ReceiverKind, Signature, Type};
+use syn::{Attribute, FnArg, Meta, Pat, ReceiverKind, Signature, Type};
 
 use crate::pattern;
 
@@ -46,11 +46,6 @@ impl Params {
         let mut params = Self::default();
         params.names.extend(sig.generics.const_params().map(|param| param.ident.clone()));
         for (index, input) in sig.inputs.iter_mut().enumerate() {
-            match input {
-                FnArg::Receiver(Receiver { attrs, .. }) | FnArg::Typed(PatType { attrs, .. }) => {
-                    attrs.iter_mut().for_each(allow_expected);
-                }
-            }
             match input {
                 FnArg::Receiver(receiver) => {
                     let name: Ident = receiver.self_token.into();

@@ -74,6 +74,11 @@ impl Settings {
         settings
     }
 
+    /// Whether `max_holders` may allow more than one holder.
+    pub(crate) fn is_semaphore(&self) -> bool {
+        self.max_holders.as_ref().is_some_and(|limit| !is_one(limit))
+    }
+
     /// Refuses settings that cannot work together.
     fn check_pairs(&self, args: &Args, errors: &mut Errors) {
         let mut refuse = |name: &str, message: &str| {
@@ -95,8 +100,7 @@ impl Settings {
                 "`shared` and `max_holders` cannot be used together; remove one of them",
             );
         }
-        let is_limited = self.max_holders.as_ref().is_some_and(|limit| !is_one(limit));
-        if self.fencing == Some(true) && (is_shared || is_limited) {
+        if self.fencing == Some(true) && (is_shared || self.is_semaphore()) {
             refuse(
                 "fencing",
                 "a lock with several holders has no fencing tokens, since the highest token would \

@@ -324,3 +324,25 @@ impl<K: IntoIterator<Item: IntoLockKey>> IntoLockKeys for K {
         self.into_iter().map(IntoLockKey::into_lock_key).collect()
     }
 }
+
+/// Carries the warning for a locked function that borrows a transaction.
+#[deprecated = "this locked function borrows a transaction, so its caller commits after the lock is \
+                released, and the next holder can read old data. Lock the function that begins and \
+                commits the transaction. If the caller holds the key until its commit, or if the lock \
+                protects something else, put `#[allow(deprecated)]` on this parameter"]
+pub const fn borrowed_transaction() {}
+
+/// Carries the warning for a template that has braces instead of a placeholder.
+#[deprecated = "braces in a key are literal text, so all calls share one lock. Write a placeholder \
+                in angle brackets, as in `<sku_id>`. To keep the text, write `LockKey::literal(..)`, \
+                or in `lock_template!` put `#[allow(deprecated)]` before the lock's name. If this \
+                key is deployed, correcting it gives the lock two holders during the deploy: follow \
+                the two steps of \"Moving to another store\" in `distlock::guide::coming_from`"]
+pub const fn braces_in_key() {}
+
+/// Carries the warning for a locked function that reads a `Multipart`.
+#[deprecated = "a `Multipart` upload arrives while this function holds the lock, so an HTTP client \
+                that stops sending keeps the lock. Read the form first, and then call a locked \
+                function. If the lock must cover the upload, put `#[allow(deprecated)]` on this \
+                parameter"]
+pub const fn upload_under_lock() {}

@@ -6,7 +6,8 @@
 //! `races` runs both through `testing::race_rounds`, and `shop` buys from the printed program.
 //! `reruns`, `backlog`, `consumer` and `existing_key` each test one recipe that needs no database.
 //! `traps` has the mistakes that the manual warns of, and `mishaps` has panics, hangs and pauses.
-//! `pasted` compiles the recipes as a user's crate would.
+//! `pasted` compiles the recipes as a user's crate would, and `warnings` does so with the likely
+//! mistakes in `warned/`.
 
 mod backlog;
 mod consumer;
@@ -31,6 +32,8 @@ mod table;
 mod transactions;
 mod traps;
 mod trial;
+mod user_crate;
+mod warnings;
 
 // Written for a user's crate, so `pub`, and without this workspace's lints.
 #[allow(unreachable_pub)]

@@ -28,7 +28,7 @@ fn recipes_are_the_files_that_run() {
     assert_eq!(blocks(FENCING, "rust"), [include_str!("printed/fenced.rs")]);
     assert_eq!(
         blocks("runtime/docs/guarantees.md", "rust"),
-        [include_str!("printed/transaction.rs")]
+        [include_str!("printed/transaction.rs").split_once("// Not printed.\n").unwrap().1]
     );
     assert_eq!(blocks("runtime/docs/testing.md", "rust")[1], include_str!("printed/race.rs"));
     assert_eq!(

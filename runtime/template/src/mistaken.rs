@@ -5,6 +5,7 @@
 //! fine: Redis Cluster reads a hash tag in them.
 
 use crate::grammar::{Template, TemplateError};
+use crate::route::split_type;
 
 impl Template<'_> {
     /// Refuses literal text that was meant as a placeholder. `names` are the known value names: the
@@ -40,6 +41,21 @@ impl Template<'_> {
             at = placeholder.span().end;
         }
         self.check_literal(at, self.text().len(), &names)
+    }
+
+    /// Whether the template has no placeholder, but braces that look like one, as in `stock:{sku_id}`.
+    ///
+    /// Unlike [`check_literals`](Self::check_literals), this needs no names. It is only a guess, because
+    /// the braces may be a hash tag, so use it for a warning.
+    #[must_use]
+    pub fn has_braces_for_placeholder(&self) -> bool {
+        let text = self.text();
+        self.placeholders().next().is_none()
+            && text.match_indices('{').any(|(at, _)| {
+                let Some((inside, rest)) = text[at + 1..].split_once('}') else { return false };
+                let is_prefix = at == 0 && !rest.is_empty();
+                looks_like_value(inside.trim()) && !(is_prefix && looks_like_tag(inside))
+            })
     }
 
     /// Checks the text from `start` to `end`, in which there is no placeholder.
@@ -123,6 +139,25 @@ struct Mistake {
     /// The length of the mistaken text in bytes.
     length: usize,
     remedy: String,
+}
+
+/// Whether the text between two braces would name a value in `format!`, in the path of a route, or
+/// between angle brackets.
+fn looks_like_value(inside: &str) -> bool {
+    let value = split_type(inside).0.trim_start_matches(['*', '$', '#']);
+    let name = leading_name(value);
+    let rest = &value[name.len()..];
+    name.starts_with(|c: char| !c.is_numeric())
+        && match rest.strip_prefix(':') {
+            Some(format) => matches!(name, "header" | "query") || is_number_format(format),
+            None => rest.is_empty() || rest.starts_with(['.', '[']),
+        }
+}
+
+/// Whether the text between two braces is a fixed name such as `eu.shop`, unlike `user_id` or `*name`.
+fn looks_like_tag(inside: &str) -> bool {
+    inside.split(['.', ':']).all(|word| leading_name(word) == word)
+        && inside.rsplit(['_', '.']).next() != Some("id")
 }
 
 /// The identifier that `text` begins with; empty if it begins with none.

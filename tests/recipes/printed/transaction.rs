@@ -1,3 +1,4 @@
+#[allow(deprecated)] // Not printed.
 // Wrong: the caller has the connection while it waits, and commits after the release.
 #[distributed_lock(key = "stock:lock:<sku_id>")]
 async fn sell_in(tx: &mut PgConnection, sku_id: i64) -> Result<bool, Error> {

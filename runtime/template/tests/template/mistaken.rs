@@ -87,3 +87,45 @@ fn the_error_shows_what_to_write() {
     assert_eq!(remedy("{}"), "name the value between angle brackets, as in `<sku_id>`");
     assert_eq!(remedy("{shop:?}"), "name the value between angle brackets, as in `<shop>`");
 }
+
+#[test]
+fn braces_that_look_like_the_only_placeholder_are_suspect() {
+    for template in [
+        "stock:{sku_id}",
+        "stock:{ sku }:lock",
+        "stock:{sku_id as u64}",
+        "stock:{sku_id:08}",
+        "stock:{order.id()}",
+        "stock:{ids[0]}",
+        "stock:#{#sku}",
+        "stock:{货号}",
+        "file:{*name}",
+        "report:{header:x-tenant}",
+        "{sku}",
+        "{sku_id}:stock",
+        "{sku as u64}:stock",
+        "{shop}:stock:{sku}",
+    ] {
+        assert!(Template::parse(template).unwrap().has_braces_for_placeholder(), "{template}");
+    }
+}
+
+#[test]
+fn hash_tags_and_stray_braces_are_not_suspect() {
+    for template in [
+        "{shop}:nightly",
+        "{eu.shop}:nightly",
+        "{shard:01}:nightly",
+        "stock:{7}",
+        "stock:{1.2}",
+        "cart:{user:1000}",
+        "nightly:{eu-west}",
+        "stock:{shop}:<sku_id>",
+        "stock:{<sku_id>}",
+        "a{b",
+        "}{",
+        "a{*}",
+    ] {
+        assert!(!Template::parse(template).unwrap().has_braces_for_placeholder(), "{template}");
+    }
+}

@@ -1,0 +1,132 @@
+//! Likely mistakes beside similar correct code. This needs only distlock's feature `macros`, so
+//! `.ci/run oldest_rust` compiles it too.
+
+use std::future::Future;
+
+use distlock::{LockError, LockKey, distributed_lock, lock_key, lock_template};
+
+pub struct Transaction<'c>(pub &'c ());
+pub struct DatabaseTransaction;
+pub struct Multipart;
+
+pub mod payment {
+    pub struct Transaction<Currency = ()>(pub Currency);
+}
+
+type Done = Result<(), LockError>;
+
+#[distributed_lock(key = "stock")]
+pub async fn borrowed(_tx: &mut Transaction<'_>) -> Done { // warns: borrowed_transaction
+    Ok(())
+}
+
+#[distributed_lock(key = "stock")]
+pub async fn optional(_tx: Option<&Transaction<'_>>) -> Done { // warns: borrowed_transaction
+    Ok(())
+}
+
+#[distributed_lock(key = "stock")]
+pub async fn as_in_sea_orm(_tx: &DatabaseTransaction) -> Done { // warns: borrowed_transaction
+    Ok(())
+}
+
+#[distributed_lock(key = "stock", max_holders = 1)]
+pub async fn one_holder(_tx: &mut Transaction<'_>) -> Done { // warns: borrowed_transaction
+    Ok(())
+}
+
+#[distributed_lock(key = "stock", shared = true)]
+pub async fn read_lock(_tx: &mut Transaction<'_>) -> Done { // warns: borrowed_transaction
+    Ok(())
+}
+
+#[distributed_lock(key = "stock", max_holders = 3)]
+pub async fn semaphore(_tx: &mut Transaction<'_>) -> Done {
+    Ok(())
+}
+
+#[distributed_lock(key = "stock")]
+pub async fn payments(_a: &payment::Transaction, _b: &payment::Transaction<u8>) -> Done {
+    Ok(())
+}
+
+#[distributed_lock(key = "stock")]
+pub async fn denied(#[deny(deprecated)] _tx: &mut Transaction<'_>) -> Done { // warns: borrowed_transaction
+    Ok(())
+}
+
+#[distributed_lock(key = "stock")]
+pub async fn allowed(#[allow(deprecated)] _tx: &mut Transaction<'_>) -> Done {
+    Ok(())
+}
+
+#[allow(deprecated)]
+#[distributed_lock(key = "stock")]
+pub async fn allowed_on_the_function(_tx: &mut Transaction<'_>) -> Done {
+    Ok(())
+}
+
+#[distributed_lock(key = "stock")]
+pub async fn other_lint_allowed(#[allow(unused)] _tx: &mut Transaction<'_>) -> Done { // warns: borrowed_transaction
+    Ok(())
+}
+
+#[distributed_lock(key = "stock")]
+pub async fn left_out(#[cfg(any())] _tx: &mut Transaction<'_>) -> Done {
+    Ok(())
+}
+
+#[distributed_lock(key = "stock")]
+pub async fn upload(_form: Multipart) -> Done { // warns: upload_under_lock
+    Ok(())
+}
+
+#[distributed_lock(key = "stock", max_hold = "1m")]
+pub async fn limited_upload(_form: Multipart) -> Done {
+    Ok(())
+}
+
+#[distributed_lock(key = "stock")]
+pub async fn unreadable_upload(_mail: &Multipart) -> Done {
+    Ok(())
+}
+
+#[distributed_lock(key = "stock")]
+pub fn returned_future(
+    _form: Multipart, // warns: upload_under_lock
+    #[expect(deprecated)] _expected: Multipart,
+) -> impl Future<Output = Done> {
+    async move { Ok(()) }
+}
+
+#[distributed_lock(key = "stock:{sku_idd}")] // warns: braces_in_key
+pub async fn misspelt(sku_id: u64) -> Result<u64, LockError> {
+    Ok(sku_id)
+}
+
+#[distributed_lock(keys = ["user:<from>", "user:{too}"])] // warns: braces_in_key
+pub async fn one_of_several(from: u64) -> Done {
+    Ok(())
+}
+
+#[distributed_lock(key = "nightly:{shop}")]
+#[expect(deprecated, reason = "a hash tag")]
+pub async fn allowed_tag() -> Done {
+    Ok(())
+}
+
+lock_template! {
+    pub STOCK = "stock:{sku_id as u64}"; // warns: braces_in_key
+    #[expect(deprecated)]
+    pub NIGHTLY = "nightly:{shop}";
+}
+
+pub fn keys(sku_id: u64) -> [LockKey; 5] {
+    [
+        lock_key!("stock:{sku_id}"), // warns: braces_in_key
+        lock_key!("stock:{shop}:<sku_id>"),
+        lock_key!("{shop}:nightly"),
+        lock_key!("stock:{7}"),
+        LockKey::literal("nightly:{shop}"),
+    ]
+}
