@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::routing::post as on_post;
-use distlock::layer::LockLayer;
-use distlock::{HeldLock, LockClient};
+use distlock::layer::{LockLayer, RequestHead};
+use distlock::{HeldLock, LockClient, LockKey};
 use http::StatusCode;
 use testkit::{Data, RedisServer, eventually};
 use tracing::field::{Field, Visit};
@@ -201,6 +201,33 @@ async fn ambiguous_placeholder_keeps_its_key_and_is_warned_of_once() {
                 (events, _) => panic!("{template} on {outer}{inner}: {events:?}"),
             }
         }
+    }
+}
+
+#[tokio::test]
+async fn braces_without_a_placeholder_keep_their_key_and_are_logged_when_the_layer_is_built() {
+    // `tracing` remembers for the whole process whether anybody wanted an event when it first occurred.
+    if testkit::ran_in_own_process() {
+        return;
+    }
+    let notes = Notes::default();
+    let _quiet = tracing::subscriber::set_default(notes.clone());
+    let client = LockClient::in_memory();
+    for (text, count) in [("k:{sku_id as u64}", 1), ("k:{*name}", 1), ("{shop}:k", 0), ("k:{7}", 0)]
+    {
+        let layer = LockLayer::new(&client, text);
+
+        let warnings = notes.warnings();
+        assert_eq!(warnings.len(), count, "{text}: {warnings:?}");
+        assert!(warnings.iter().all(|it| it.contains("<sku_id as u64>")), "{warnings:?}");
+
+        let kept = LockLayer::with_key(&client, move |_: &RequestHead<'_>| LockKey::literal(text));
+        for layer in [layer, kept] {
+            let handler = on_post(async |held: HeldLock| held.key().to_owned()).route_layer(layer);
+            let app = Router::new().route("/{sku_id}/{*name}", handler);
+            assert_eq!(ask(&app, post("/1/2")).await.text(), text);
+        }
+        assert_eq!(notes.warnings(), [""; 0]);
     }
 }
 

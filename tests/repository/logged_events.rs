@@ -48,6 +48,7 @@ const LISTED: &[(&str, &str)] = &[
     ("acquired", "a lock was acquired"),
     ("ambiguous_placeholder", "key is ambiguous"),
     ("at_with_another_schedule", "combines `at` with another schedule"),
+    ("braces_in_route_key", "braces instead of a placeholder"),
     ("clock_set_back", "clock was set back"),
     ("cron_in_doubt", "expression that is ambiguous"),
     ("cron_step_oversized", "a step larger than its field"),

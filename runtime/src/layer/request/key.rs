@@ -191,6 +191,9 @@ impl RouteKey {
         let (template, options) = template.into_parts();
         let pieces =
             pieces(&template, PATH_PARAMETERS).map_err(|error| LockError::of_template(&error))?;
+        if Template::parse(&template).is_ok_and(|parsed| parsed.has_braces_for_placeholder()) {
+            telemetry::braces_in_route_key(&template);
+        }
         let suspects = suspects(&pieces);
         Ok(Self { template, options, pieces, suspects })
     }
