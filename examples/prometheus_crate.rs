@@ -10,6 +10,7 @@
 //! distlock_acquired_total{lock="stock:<sku_id>"} 3
 //! distlock_failed_total{lock="stock:<sku_id>"} 1
 //! distlock_hold_seconds_total{lock="stock:<sku_id>"} 0.103
+//! distlock_lost_total{lock="stock:<sku_id>"} 0
 //! distlock_failed_releases_total 0
 //! ```
 
@@ -37,6 +38,7 @@ fn lock_metrics(locks: &LockClient) -> prometheus::Result<Vec<MetricFamily>> {
     };
     counter("distlock_acquired_total", "Calls that got their lock", |it| it.acquired as f64)?;
     counter("distlock_failed_total", "Calls that did not", |it| it.failed as f64)?;
+    counter("distlock_lost_total", "Locks that ended before their work", |it| it.lost as f64)?;
     counter("distlock_wait_seconds_total", "Time waited", |it| it.total_wait.as_secs_f64())?;
     counter("distlock_hold_seconds_total", "Time held", |it| it.total_hold.as_secs_f64())?;
     counter("distlock_renewed_total", "Confirmed renewals", |it| it.renewed as f64)?;

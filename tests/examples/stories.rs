@@ -68,8 +68,9 @@ fn prometheus_crate_gets_the_figures_of_stats() {
         let line = said.lines().find(|line| line.starts_with(&format!("distlock_{series}")));
         line.expect(&said).rsplit_once(' ').unwrap().1.parse().unwrap()
     };
-    let counts = ["acquired_total", "failed_total", "failed_releases_total"].map(value);
-    assert_eq!(counts, [3.0, 1.0, 0.0], "{said}");
+    let counts =
+        ["acquired_total", "failed_total", "lost_total", "failed_releases_total"].map(value);
+    assert_eq!(counts, [3.0, 1.0, 0.0, 0.0], "{said}");
     assert!(value("wait_seconds_total") > 0.0 && value("hold_seconds_total") >= 0.1, "{said}");
 }
 
