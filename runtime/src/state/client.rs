@@ -129,12 +129,14 @@ impl ClientState {
 
     /// Locks the table. To make a change that may cause work for the driver or for a waiter, use
     /// [`update`](Self::update).
+    #[cfg_attr(feature = "__simulator", track_caller)]
     pub(crate) fn table(&self) -> MutexGuard<'_, LockTable> {
         self.table.lock()
     }
 
     /// Changes the table. Then wakes the driver if work is due before its next wake-up, and starts
     /// one if none is running here. Both are decided under the mutex, so neither can get lost.
+    #[cfg_attr(feature = "__simulator", track_caller)]
     pub(crate) fn update<R>(&self, change: impl FnOnce(&mut LockTable) -> R) -> R {
         let mut table = self.table();
         let result = change(&mut table);
@@ -324,6 +326,7 @@ impl ClientState {
 
     /// Applies an event from the store. Starts no driver, because the event may arrive on another
     /// `LockClient`'s runtime, which can shut down at any time.
+    #[cfg_attr(feature = "__simulator", track_caller)]
     fn on_event(&self, change: impl FnOnce(&mut LockTable)) {
         let mut table = self.table();
         change(&mut table);

@@ -10,6 +10,8 @@ mod muted;
 pub(crate) mod mutex;
 #[cfg(feature = "__simulator")]
 mod mutex_order;
+#[cfg(feature = "__simulator")]
+mod mutex_sleeps;
 pub(crate) mod name_id;
 pub(crate) mod on_wake;
 pub(crate) mod own_thread;

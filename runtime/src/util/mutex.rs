@@ -19,6 +19,8 @@ impl<T> Mutex<T> {
         Self(sync::Mutex::new(value))
     }
 
+    // `mutex_sleeps.rs` tells the places that lock a mutex apart by their callers.
+    #[cfg_attr(feature = "__simulator", track_caller)]
     pub(crate) fn lock(&self) -> MutexGuard<'_, T> {
         let lock = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
         #[cfg(feature = "__simulator")]

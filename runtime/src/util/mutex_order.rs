@@ -15,14 +15,22 @@ use std::mem::ManuallyDrop;
 use std::ops::{Deref, DerefMut};
 use std::sync::{self, LazyLock};
 
+use super::mutex_sleeps::Sleeps;
+
 /// The guard of `std`, which also keeps its mutex in the list of those that the thread holds.
-pub(crate) struct MutexGuard<'a, T>(sync::MutexGuard<'a, T>);
+pub(crate) struct MutexGuard<'a, T> {
+    guard: sync::MutexGuard<'a, T>,
+    /// Declared after `guard`, so that its drop sleeps after the mutex is unlocked.
+    _sleeps: Sleeps,
+}
 
 impl<'a, T> MutexGuard<'a, T> {
     /// Records the nesting before it calls `lock`, which never returns in a deadlock.
+    #[track_caller]
     pub(super) fn recording(lock: impl FnOnce() -> sync::MutexGuard<'a, T>) -> Self {
         note_lock(type_name::<T>());
-        Self(lock())
+        let sleeps = Sleeps::before_lock();
+        Self { guard: lock(), _sleeps: sleeps }
     }
 }
 
@@ -36,13 +44,13 @@ impl<T> Deref for MutexGuard<'_, T> {
     type Target = T;
 
     fn deref(&self) -> &T {
-        &self.0
+        &self.guard
     }
 }
 
 impl<T> DerefMut for MutexGuard<'_, T> {
     fn deref_mut(&mut self) -> &mut T {
-        &mut self.0
+        &mut self.guard
     }
 }
 

@@ -1,0 +1,171 @@
+//! One round: a short burst of calls on new `LockClient`s, followed by silence.
+//!
+//! Under a steady load, the next call would make up for a lost wake-up. In the silence, the waiter stays
+//! asleep, and the round notices.
+
+use std::sync::Arc;
+use std::thread;
+
+use distlock::{LockClient, LockKey};
+use testkit::woken_within;
+use tokio::runtime::{Handle, Runtime};
+
+use crate::store::Store;
+use crate::witness::{Ending, Plan, SECOND_RUNTIME, Witness};
+use crate::{calls, ms, one_in, runtime};
+
+/// Returns how many critical sections have run.
+pub(crate) fn play(number: u64, store: &Store, main: &Handle) -> u64 {
+    let endings = [Ending::Calm, Ending::ClientsDropped, Ending::RuntimeDropped, Ending::Shutdown];
+    let plan = Plan {
+        kills_connections: store.can_kill_connections() && one_in(2),
+        ending: fastrand::choice(endings).unwrap(),
+    };
+    let round = Round { witness: Witness::new(number, plan), store, main };
+    let has_second = plan.ending == Ending::RuntimeDropped || one_in(4);
+    let mut second = has_second.then(|| runtime(SECOND_RUNTIME, 4));
+
+    let clients = thread::scope(|scope| {
+        if plan.kills_connections {
+            scope.spawn(|| round.kill_connections());
+        }
+        let mut clients = round.begin_burst(second.as_ref().map_or(main, Runtime::handle));
+        thread::sleep(ms(fastrand::u64(..150)));
+        match plan.ending {
+            Ending::Calm => {}
+            Ending::ClientsDropped => clients.clear(),
+            Ending::RuntimeDropped => {
+                second = None;
+                round.restart_drivers(&clients);
+            }
+            Ending::Shutdown => {
+                round.shut_down(&clients.remove(0), [0, 10, 60_000][fastrand::usize(..3)])
+            }
+        }
+        clients
+    });
+
+    if round.calls_finish() {
+        round.expect_free_keys();
+        for client in &clients {
+            round.expect_to_reach_all_nodes(client);
+            // This hangs if the `LockClient` believes that it still has work.
+            round.shut_down(client, 60_000);
+        }
+    }
+    round.witness.critical_sections()
+}
+
+struct Round<'a> {
+    witness: Arc<Witness>,
+    store: &'a Store,
+    main: &'a Handle,
+}
+
+impl Round<'_> {
+    fn begin_burst(&self, second: &Handle) -> Vec<LockClient> {
+        let clients: Vec<_> = (0..fastrand::u8(1..4)).map(|_| self.new_client()).collect();
+        // A forced unlock takes as long as a claim.
+        let operator = self.store.builder().claim_lease(ms(200)).build().unwrap();
+        for number in 0..fastrand::usize(2..16) {
+            let client = fastrand::choice(&clients).unwrap();
+            let runtime = if one_in(2) { self.main } else { second };
+            runtime.spawn(calls::random(&self.witness, client, &operator, number));
+        }
+        clients
+    }
+
+    fn new_client(&self) -> LockClient {
+        let mut builder = self.store.builder();
+        if one_in(2) {
+            builder = builder.local_handoff(fastrand::u32(..4), ms(500));
+        }
+        if one_in(2) {
+            return builder.build().unwrap();
+        }
+        let connected = self.in_time("connect", builder.connect());
+        connected.unwrap_or_else(|| self.store.builder().build()).unwrap()
+    }
+
+    /// Some kills follow each other closely, to strike a connection that is being replaced.
+    fn kill_connections(&self) {
+        for _ in 0..fastrand::u8(1..7) {
+            thread::sleep(ms(fastrand::u64(..if one_in(2) { 20 } else { 150 })));
+            self.store.kill_connections();
+        }
+    }
+
+    /// In memory, a driver ends with its caller's runtime, and only the next call starts another.
+    fn restart_drivers(&self, clients: &[LockClient]) {
+        for client in clients.iter().filter(|_| self.store.is_in_memory()) {
+            let call =
+                client.lock(LockKey::verbatim(self.witness.key("restart"))).run(|_| async {});
+            self.witness.judge("a call after a runtime's end", self.main.block_on(call));
+        }
+    }
+
+    fn shut_down(&self, client: &LockClient, deadline_millis: u64) {
+        if let Some(outcome) = self.in_time("shutdown", client.shutdown(ms(deadline_millis))) {
+            self.witness.judge("shutdown", outcome);
+        }
+    }
+
+    /// Waits for all calls. Every critical section is short, so a long standstill is a finding.
+    fn calls_finish(&self) -> bool {
+        let witness = &self.witness;
+        loop {
+            let progress = witness.progress();
+            if witness.unfinished().is_empty() {
+                return true;
+            }
+            if !soon(|| witness.progress() > progress) {
+                let (calls, held) = (witness.unfinished(), self.held());
+                witness.report(format!("calls are stuck: {calls:?}; the store has {held:?}"));
+                return false;
+            }
+        }
+    }
+
+    fn expect_free_keys(&self) {
+        // Each look takes time, and all together must end well before a lease does.
+        let is_free = (0..12).any(|attempt| {
+            thread::sleep(ms((1 << attempt) - 1));
+            self.held().is_empty()
+        });
+        if !is_free {
+            self.witness.report(format!("locks are left behind: {:?}", self.held()));
+        }
+    }
+
+    /// Every killed connection must have been replaced. Eight keys usually cover a cluster's nodes.
+    fn expect_to_reach_all_nodes(&self, client: &LockClient) {
+        if self.witness.plan.kills_connections {
+            let keys = (0..8).map(|at| LockKey::verbatim(self.witness.key(format!("probe{at}"))));
+            let call = client.lock_all(keys).run(|_| async {});
+            if let Some(Err(error)) = self.in_time("a call after the kills", call) {
+                self.witness.report(format!("a call after the kills fails: {error:?}"));
+            }
+        }
+    }
+
+    fn held(&self) -> Vec<String> {
+        self.main.block_on(self.store.held(self.witness.keys()))
+    }
+
+    fn in_time<F: Future>(&self, name: &str, future: F) -> Option<F::Output> {
+        let output = self.main.block_on(woken_within(ms(15_000), future)).ok();
+        if output.is_none() {
+            self.witness.report(format!("{name} hangs, beside {:?}", self.witness.unfinished()));
+        }
+        output
+    }
+}
+
+/// Whether `condition` holds within four seconds, which is less than a claim or a waiter's poll interval.
+/// The time is counted in steps, so that a stall of the whole machine uses up only one.
+fn soon(condition: impl Fn() -> bool) -> bool {
+    (0..400).any(|_| {
+        thread::sleep(ms(10));
+        condition()
+    })
+}

@@ -1,0 +1,209 @@
+//! Watches the calls of one round from outside the library.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::thread;
+use std::time::SystemTime;
+
+use distlock::{FencingToken, HeldLock, LockError, LockErrorKind};
+
+use crate::findings;
+
+/// The faults of a round, which decide what errors its calls may return.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Plan {
+    pub(crate) kills_connections: bool,
+    pub(crate) ending: Ending,
+}
+
+/// What happens in the middle of a round's burst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Ending {
+    Calm,
+    ClientsDropped,
+    RuntimeDropped,
+    Shutdown,
+}
+
+pub(crate) struct Witness {
+    pub(crate) plan: Plan,
+    round: u64,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    keys: BTreeMap<String, KeyState>,
+    ticks: BTreeSet<SystemTime>,
+    unfinished: Vec<String>,
+    /// How many activities have finished.
+    progress: u64,
+    critical_sections: u64,
+}
+
+#[derive(Default)]
+struct KeyState {
+    /// For each running critical section, the most holders that it allows.
+    limits: Vec<usize>,
+    token: u64,
+    last_exclusive: Option<HeldLock>,
+}
+
+/// Something that must finish before its round does. It finishes when it is dropped.
+pub(crate) struct Activity {
+    witness: Arc<Witness>,
+    name: String,
+}
+
+/// A critical section, from its start until its drop.
+pub(crate) struct Inside {
+    pub(crate) witness: Arc<Witness>,
+    pub(crate) held: HeldLock,
+    pub(crate) limit: usize,
+    keys: Vec<String>,
+    _activity: Activity,
+}
+
+impl Witness {
+    pub(crate) fn new(round: u64, plan: Plan) -> Arc<Self> {
+        Arc::new(Self { plan, round, state: Mutex::default() })
+    }
+
+    /// Returns this round's key for `name`, which must be free at the end of the round.
+    pub(crate) fn key(&self, name: impl Display) -> String {
+        let key = format!("round{}-{name}", self.round);
+        self.state().keys.entry(key.clone()).or_default();
+        key
+    }
+
+    pub(crate) fn keys(&self) -> Vec<String> {
+        self.state().keys.keys().cloned().collect()
+    }
+
+    pub(crate) fn begin(self: &Arc<Self>, name: impl Display) -> Activity {
+        self.state().unfinished.push(name.to_string());
+        Activity { witness: Arc::clone(self), name: name.to_string() }
+    }
+
+    pub(crate) fn unfinished(&self) -> Vec<String> {
+        self.state().unfinished.clone()
+    }
+
+    pub(crate) fn progress(&self) -> u64 {
+        self.state().progress
+    }
+
+    pub(crate) fn critical_sections(&self) -> u64 {
+        self.state().critical_sections
+    }
+
+    /// Records the start of a critical section that allows `limit` holders of each of its `keys`.
+    pub(crate) fn enter(
+        self: &Arc<Self>,
+        keys: &[String],
+        limit: usize,
+        held: &HeldLock,
+    ) -> Inside {
+        for key in keys {
+            let mut state = self.state();
+            let KeyState { limits, last_exclusive, .. } = state.keys.get_mut(key).unwrap();
+            limits.push(limit);
+            if limits.iter().any(|limit| limits.len() > *limit) {
+                self.report(format!("critical sections overlap on {key}, with limits {limits:?}"));
+            }
+            let previous = if limit == 1 { last_exclusive.replace(held.clone()) } else { None };
+            // The library may sleep, which must not stop other threads here.
+            drop(state);
+            if previous.is_some_and(|previous| !previous.is_lost()) {
+                self.report(format!("two holds of {key} are valid"));
+            }
+        }
+        self.state().critical_sections += 1;
+        let _activity = self.begin(format!("critical section on {keys:?}"));
+        Inside {
+            witness: Arc::clone(self),
+            held: held.clone(),
+            limit,
+            keys: keys.into(),
+            _activity,
+        }
+    }
+
+    pub(crate) fn note_token(&self, key: &str, token: FencingToken) {
+        let mut state = self.state();
+        let last = &mut state.keys.get_mut(key).unwrap().token;
+        if token.get() <= *last {
+            self.report(format!("token {token} of {key} follows token {last}"));
+        }
+        *last = token.get();
+    }
+
+    pub(crate) fn note_tick(&self, tick: SystemTime) {
+        if !self.state().ticks.insert(tick) {
+            self.report("a job's tick runs twice");
+        }
+    }
+
+    /// Returns the value of `outcome`, and reports any error that the plan does not explain.
+    pub(crate) fn judge<T>(&self, call: &str, outcome: Result<T, LockError>) -> Option<T> {
+        if let Err(error) = &outcome
+            && !self.explains(error)
+        {
+            self.report(format!("{call} fails: {error:?}"));
+        }
+        outcome.ok()
+    }
+
+    pub(crate) fn report(&self, finding: impl Display) {
+        findings::report(format!("{finding} (round {}, {:?})", self.round, self.plan));
+    }
+
+    fn explains(&self, error: &LockError) -> bool {
+        let says = |text| format!("{error:?}").contains(text);
+        match error.kind() {
+            LockErrorKind::ShutDown => self.plan.ending == Ending::Shutdown,
+            LockErrorKind::Backend => {
+                self.plan.kills_connections
+                    || self.plan.ending == Ending::RuntimeDropped
+                        && (thread::current().name() == Some(SECOND_RUNTIME) || says("runtime was shut down"))
+                    // Owners share the counters in `cluster/send_order.rs`, so another owner's release
+                    // can cancel a request that waits for its connection.
+                    || says("waited for a cluster node")
+            }
+            _ => false,
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap()
+    }
+}
+
+impl Drop for Activity {
+    fn drop(&mut self) {
+        let mut state = self.witness.state();
+        remove_one(&mut state.unfinished, &self.name);
+        state.progress += 1;
+    }
+}
+
+impl Drop for Inside {
+    fn drop(&mut self) {
+        self.witness.judge("the check at the end of a critical section", self.held.check());
+        let mut state = self.witness.state();
+        for key in &self.keys {
+            remove_one(&mut state.keys.get_mut(key).unwrap().limits, &self.limit);
+        }
+    }
+}
+
+fn remove_one<T: PartialEq>(items: &mut Vec<T>, item: &T) {
+    items.swap_remove(items.iter().position(|known| known == item).unwrap());
+}
+
+/// The name of the threads of the runtime that [`Ending::RuntimeDropped`] drops.
+pub(crate) const SECOND_RUNTIME: &str = "second runtime";
+
+/// The limit of a read lock.
+pub(crate) const UNLIMITED: usize = usize::MAX;
