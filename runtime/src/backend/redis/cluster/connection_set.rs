@@ -33,7 +33,13 @@ impl ConnectionSet {
     }
 
     pub(super) fn is_open(&self) -> bool {
-        self.topology.is_newest() && self.closed.get().is_none()
+        // Only a connection that ends while it is in the pool calls `close`. It can also end just before
+        // it enters the pool, or be replaced there first, so ask the connections too.
+        let is_open = |connection: &Arc<Connection>| connection.state().is_open();
+        self.topology.is_newest()
+            && self.closed.get().is_none()
+            && self.primaries.iter().filter_map(OnceLock::get).all(is_open)
+            && self.others.lock().values().all(is_open)
     }
 
     pub(super) fn close(&self) {

@@ -352,3 +352,20 @@ fn outside_a_runtime_there_is_an_error_and_no_panic() {
         assert_eq!(kind_of(outcome), StoreErrorKind::Permanent);
     }
 }
+
+#[tokio::test]
+async fn connection_that_ends_before_its_channel_binds_it_is_replaced() {
+    let cluster = Visit::begin();
+    let backend = cluster.backend();
+    backend.open().await.unwrap();
+    let connections = &backend.runtimes.join(&backend.state).unwrap().connections;
+    let address = backend.state.topology().unwrap().primaries()[0].clone();
+    let connection = connections.get(&address, node_connections::Purpose::Requests).await.unwrap();
+
+    connection.state().close("as the test wants");
+    connections.current_set().unwrap().bind(&address, connection);
+
+    for node in 0..3 {
+        hold(&*backend.open().await.unwrap(), &lock_at(node, "ours")).await;
+    }
+}
