@@ -121,9 +121,12 @@ impl Work {
             Some(future) if !self.ended.load(Ordering::SeqCst) => future.as_mut().poll(context),
             _ => Poll::Ready(()),
         };
+        if polled.is_ready() {
+            // Set under the mutex, or the next thread could poll the completed future.
+            self.ended.store(true, Ordering::SeqCst);
+        }
         drop(future);
         if polled.is_ready() {
-            self.ended.store(true, Ordering::SeqCst);
             // Wake the task so that it ends too.
             context.waker().wake_by_ref();
         }
@@ -267,5 +270,28 @@ mod tests {
 
             is_done.await.unwrap();
         });
+    }
+
+    #[test]
+    fn work_that_has_completed_is_not_polled_by_another_thread() {
+        // An `async` block panics if it is polled again. Few attempts meet the moment of its end.
+        let new_work = |_| Work {
+            future: Mutex::new(Some(Box::pin(async {}))),
+            ended: AtomicBool::new(false),
+            waker: OnceLock::new(),
+        };
+        let works: Vec<_> = (0..100_000).map(new_work).collect();
+        let poll_all = || {
+            for work in &works {
+                while work.poll(&mut Context::from_waker(Waker::noop())).is_pending() {}
+            }
+        };
+
+        thread::scope(|scope| {
+            scope.spawn(poll_all);
+            poll_all();
+        });
+
+        assert!(works.iter().all(|work| !work.future.is_poisoned()));
     }
 }
