@@ -201,4 +201,14 @@ mod tests {
             assert_eq!(table.next_due(), next_due, "{reply:?}");
         }
     }
+
+    #[test]
+    fn driver_still_connects_if_a_connection_is_lost_before_it_looks() {
+        let (mut table, now) = (table(), Clock::Boot.now());
+        table.want_connection(now);
+
+        table.interrupted(now);
+
+        assert!(table.begin_to_connect(now));
+    }
 }

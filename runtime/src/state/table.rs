@@ -183,7 +183,10 @@ impl LockTable {
 
     /// A connection was lost, and the next one may lead to another server: everything is verified.
     pub(super) fn interrupted(&mut self, now: Timestamp) {
-        self.connection = DriverConnection::Unknown { retry_from: now };
+        // A wanted attempt must still be made, since only its end wakes a waiting `connect`.
+        if self.connection != DriverConnection::Wanted {
+            self.connection = DriverConnection::Unknown { retry_from: now };
+        }
         self.waiters.interrupted();
         self.watchdog.interrupted(now);
         self.releases.interrupted(now, Chance::roll());
