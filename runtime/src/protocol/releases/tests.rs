@@ -345,3 +345,19 @@ fn owner_that_turns_up_hurries_no_release_that_is_in_flight_or_must_wait() {
 
     assert_eq!(releases.next_due(), END);
 }
+
+/// Each thread reads the clock before it locks the table, so the times may arrive out of order.
+#[test]
+fn settled_release_is_not_hidden_by_a_reply_with_an_earlier_time() {
+    let lock = Lock::new("stock:lock:7".into(), "test/1".into());
+    let (early, freed) = (Timestamp::ZERO, Ok(Released::Freed));
+    let release = || Release::of_grant(lock.clone(), Granted::new(early, LEASE), early);
+    let mut releases = Releases::<()>::new();
+    let [latest, of_caller, of_driver] = [(); 3].map(|()| releases.add_sent(release(), early));
+
+    releases.answered_directly(latest, &freed, END);
+    releases.answered_directly(of_caller, &freed, early);
+    releases.answered(of_driver, &freed, early, Chance::fixed(0.0));
+
+    assert_eq!(releases.progress(&lock.owner, END), ReleaseProgress::MaybeDone);
+}
