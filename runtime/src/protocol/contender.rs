@@ -195,7 +195,9 @@ impl Contender {
     ) -> Result<Option<Granted>, StoreError> {
         let (announced, retry_at) = match self.state {
             State::Asking { announced, retry_at } => (announced, retry_at),
-            _ => (false, Timestamp::NEVER),
+            // The end of another runtime's driver has marked this request as abandoned. A message about
+            // a grant may have been ignored since then, so assume that there was one.
+            _ => (true, Timestamp::NEVER),
         };
         self.asked_at = granted.sent_at;
         self.answered_in = now.since(granted.sent_at);
@@ -617,5 +619,16 @@ mod tests {
         assert_eq!(contender.step(NOW + LEASE, Some(LEASE / 2)), ContenderStep::Contend(LEASE / 2));
 
         assert_eq!(contender.lease(), LEASE);
+    }
+
+    #[test]
+    fn grant_is_confirmed_if_it_overtakes_the_answer_to_an_abandoned_request() {
+        let mut contender = asking();
+
+        contender.abandoned(NOW);
+        contender.announced();
+        answer(&mut contender, queued());
+
+        assert_eq!(contender.step(NOW, Some(LEASE)), ContenderStep::Confirm(LEASE));
     }
 }

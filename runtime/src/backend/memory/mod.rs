@@ -43,6 +43,10 @@ mod tests;
 /// on one Redis. It uses tokio's clock: in a test with paused time, leases expire as the test
 /// advances the time. The store and its locks are dropped with the last reference to it.
 ///
+/// A `LockClient` on this store does its background work on its callers' runtimes. If such a runtime
+/// ends, that work may wait for the client's next call. A lock that a dropped waiter was about to get
+/// can stay busy until then, for at most its lease.
+///
 /// The methods access the store directly, as another program would, bypassing all clients.
 ///
 /// ```
