@@ -16,11 +16,12 @@
 //! The request is polled with a waker of our own, which polls it again and handles the reply, so that
 //! no task is needed. A task would wake a second worker thread, which costs the caller's next call a good
 //! part of a round trip. A task is spawned only if the request is still pending after the wake-up, or if
-//! the reply must be logged.
+//! the reply must be logged. Both polls are [`inline`], so a request that needs a timer calls the waker
+//! immediately, and continues in that task.
 
 use std::mem;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
+use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -37,7 +38,7 @@ use crate::protocol::releases::{Logs, Release, ReleaseId, SettledBy};
 use crate::util::clock::{Clock, Timestamp};
 use crate::util::on_wake::OnWake;
 use crate::util::owner_id::{Mark, marked};
-use crate::util::task;
+use crate::util::{inline, task};
 
 /// Sends a release without waiting for the reply. Outside a runtime, uses the channel of the runtime
 /// that connected last. If no channel is open, the driver sends the release.
@@ -55,7 +56,7 @@ pub(crate) fn in_background(client: &Arc<ClientState>, mut release: Release) {
     }
     let here = Handle::try_current().ok().or_else(|| client.process.connected_runtime());
     let Some(here) = here else { return leave_to_driver(client, release) };
-    // The request has timers on the runtime of its channel.
+    // The request spawns its tasks on the runtime of its channel.
     let _context = here.enter();
     let channel = match &release.settled_by {
         SettledBy::AnswerOn(channel) => Some(Arc::clone(channel)),
@@ -69,7 +70,7 @@ pub(crate) fn in_background(client: &Arc<ClientState>, mut release: Release) {
     let mut request = request_in_order(client, &channel, &lock, release.stays_until);
     let waker = OnWake::new();
     let on_reply = task::adopted_waker(Waker::from(Arc::clone(&waker)));
-    match request.as_mut().poll(&mut Context::from_waker(&on_reply)) {
+    match inline::poll(request.as_mut(), &on_reply) {
         Poll::Ready(reply) => {
             note_reply(client, &lock, logs, &reply);
             if reply.is_err() {
@@ -168,8 +169,8 @@ pub(crate) fn note_reply(
 pub(crate) fn leave_to_driver(client: &ClientState, release: Release) {
     if client.driver_home == DriverHome::Caller
         && let Some(channel) = client.backend.channel()
-        && let Some(reply @ Ok(_)) =
-            request(client, &channel, &release.lock, release.stays_until).now_or_never()
+        && let mut request = request(client, &channel, &release.lock, release.stays_until)
+        && let Poll::Ready(reply @ Ok(_)) = inline::poll(request.as_mut(), Waker::noop())
     {
         note_reply(client, &release.lock, release.logs, &reply);
     } else {
@@ -242,7 +243,7 @@ struct SentRelease {
 }
 
 impl SentRelease {
-    /// Polls `request` inside its waker. It was first polled on `home`, which has its timers.
+    /// Polls `request` inside its waker. It was first polled on `home`, which has its tasks.
     ///
     /// The store's own code may call that waker from anywhere, even while it polls another request.
     /// This function locks the table. So, to avoid a deadlock, no request may be polled while the table
@@ -250,14 +251,18 @@ impl SentRelease {
     /// code either.
     fn take_reply(mut self, mut request: BoxFuture<StoreResult<Released>>, home: &Handle) {
         let at_home = Handle::try_current().is_ok_and(|here| here.id() == home.id());
-        match at_home.then(|| (&mut request).now_or_never()).flatten() {
-            Some(reply @ Ok(Released::Freed | Released::Granted { .. })) => self.answered(&reply),
+        let polled =
+            if at_home { inline::poll(request.as_mut(), Waker::noop()) } else { Poll::Pending };
+        match polled {
+            Poll::Ready(reply @ Ok(Released::Freed | Released::Granted { .. })) => {
+                self.answered(&reply)
+            }
             // This reply is logged, which runs user code and so needs a task.
-            Some(reply) => {
+            Poll::Ready(reply) => {
                 home.spawn(task::adopted(async move { self.answered(&reply) }));
             }
             // The task ends with the request, so within the store's response timeout.
-            None => {
+            Poll::Pending => {
                 home.spawn(task::adopted(request.map(move |reply| self.answered(&reply))));
             }
         }

@@ -13,7 +13,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 
 use super::attempt::{Attempt, Report};
-use super::task;
+use super::{inline, task};
 use crate::util::mutex::Mutex;
 
 /// Something that takes time to open, and may close by itself.
@@ -58,9 +58,10 @@ where
             Lookup::Opening(attempt) => (attempt, None),
             Lookup::First(attempt, work) => (attempt, Some(work)),
         };
-        // A store in this process is open at once, and needs no task.
+        // A store in this process is open at once, and needs no task. Other stores connect under
+        // timers, which an inline poll must leave to the task.
         if let Some(mut work) = work
-            && (&mut work).now_or_never().is_none()
+            && (inline::is_polling() || (&mut work).now_or_never().is_none())
         {
             task::spawn(work);
         }

@@ -10,9 +10,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
+use futures_util::future::{Either, select};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::clock::{Clock, Timestamp};
+use super::inline;
 
 /// When a connection has last delivered a reply. Relaxed: no other memory is read by it.
 #[derive(Debug, Default)]
@@ -49,10 +51,17 @@ impl LastReply {
 }
 
 /// Returns the output of `future`, or `None` if it is not ready within `limit`.
+///
+/// An [`inline`] poll reaches `future`, but the time starts only when a task polls this.
 pub(crate) async fn within<F: Future + ?Sized>(
     limit: Duration,
     mut future: Pin<&mut F>,
 ) -> Option<F::Output> {
+    if inline::is_polling()
+        && let Either::Left((output, _)) = select(future.as_mut(), inline::until_in_task()).await
+    {
+        return Some(output);
+    }
     let mut end = Instant::now();
     for _ in 0..SLICES {
         end += limit / SLICES + stall(end.elapsed());
@@ -181,5 +190,21 @@ mod tests {
             }
         };
         assert_eq!(tokio::join!(outcome(&[2_000]), other).0, (false, 1_002));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn inline_poll_sends_the_request_and_asks_for_a_task_to_time_it_out() {
+        let (is_sent, is_woken) = (AtomicBool::new(false), Arc::new(AtomicBool::new(false)));
+        let request = pin!(async {
+            is_sent.store(true, Ordering::Relaxed);
+            std::future::pending::<()>().await;
+        });
+        let (limited, noted) = (pin!(within(LIMIT, request)), Arc::clone(&is_woken));
+        let mut limited = pin!(on_wake(limited, move || noted.store(true, Ordering::Relaxed)));
+
+        assert!(inline::poll(limited.as_mut(), Waker::noop()).is_pending());
+
+        assert!(is_sent.load(Ordering::Relaxed) && is_woken.load(Ordering::Relaxed));
+        assert_eq!(limited.await, None);
     }
 }

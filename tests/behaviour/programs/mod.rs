@@ -5,6 +5,7 @@ mod blocking;
 mod forks;
 pub(crate) mod processes;
 mod program_end;
+mod runtime_end;
 mod runtimes;
 #[cfg(unix)]
 mod service_ends;

@@ -22,6 +22,8 @@
 //! * **Every request ends**, if need be with an error: once its connection has delivered no reply for
 //!   the response timeout. After an error of kind [`Unavailable`](StoreErrorKind::Unavailable) the
 //!   request may have taken effect.
+//! * **A release may be polled outside a task**, where it [must not poll a timer](crate::util::inline).
+//!   So may `renew`, `wake` and `replace`, which release a lock under `min_hold`.
 //! * **An owner is one attempt to get a lock**, a string that no other attempt ever uses; stores
 //!   compare it byte by byte. If a key is held by the very owner that asks, then either an earlier send
 //!   of this request took it and the reply was lost, or a release granted it. The store says so and

@@ -4,6 +4,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use tokio::select;
 use tokio::time::sleep;
 
@@ -16,6 +17,7 @@ use super::take_request::{TakeReply, TakeRequest};
 use super::tally;
 use crate::backend::{BoxFuture, NodeChannel, Renewal, Renewed, StoreResult};
 use crate::util::clock::Timestamp;
+use crate::util::inline;
 
 pub(super) fn renew(round: Round, batch: Vec<Renewal>) -> BoxFuture<StoreResult<Vec<Renewed>>> {
     return_early(
@@ -93,7 +95,9 @@ impl Renewing {
     async fn read_replies(&mut self, mut decide: Decide<Vec<Renewed>>) {
         // A connect may take longer than a request. The caller waits for one node timeout at most,
         // and the connect then continues in the background.
-        let mut overdue = pin!(sleep(self.round.connections[0].node.answers_within()));
+        let limit = self.round.connections[0].node.answers_within();
+        // A release under `min_hold` is a renewal, and may be polled inline.
+        let mut overdue = pin!(inline::until_in_task().then(|()| sleep(limit)));
         loop {
             let mut if_uncertain = None;
             // All are awaited together, so that a node that hangs holds up no other.
