@@ -8,9 +8,9 @@ use std::fmt;
 use std::io;
 use std::mem;
 use std::sync::{Arc, Weak};
+use std::task::Waker;
 use std::time::Duration;
 
-use futures_util::FutureExt;
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error, ServerError};
 use tokio::runtime::Handle;
@@ -28,6 +28,7 @@ use super::row::TextRow;
 use super::step::{Step, Tables};
 use crate::backend::toolkit::reporter::Reporter;
 use crate::backend::{BoxFuture, Cause, StoreError, StoreResult};
+use crate::util::inline;
 use crate::util::mutex::Mutex;
 use crate::util::timeout::{MOST_TRIPS, SLICES, each_trip_within, stall};
 
@@ -223,7 +224,7 @@ impl Connection {
         });
         let _context = self.home.enter();
         // Poll once here to write the message: a spawned task might never run.
-        if work.as_mut().now_or_never().is_none() {
+        if inline::poll(work.as_mut(), Waker::noop()).is_pending() {
             self.spawn(work);
         }
     }
@@ -291,6 +292,7 @@ impl Connection {
             }
             if batch.is_empty() {
                 if let Some(end) = pause_until {
+                    inline::until_in_task().await;
                     // Either outcome means: look at the queue again.
                     let _ = timeout_at(end, self.queued.notified()).await;
                 }
