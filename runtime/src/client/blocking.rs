@@ -12,6 +12,7 @@
 
 use std::fmt;
 use std::ops::Deref;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 use super::{LockClient, LockRequest};
 use crate::call::acquire::Acquire;
@@ -136,17 +137,16 @@ impl BlockingRequest {
         }
     }
 
-    /// Runs `body` under the lock, and releases it when `body` returns or panics.
+    /// Runs `body` under the lock, and releases it when `body` returns or panics. A panic waits for
+    /// the release, as a return does.
     ///
     /// # Errors
     ///
-    /// The errors of [`acquire`](Self::acquire). With `strict` also `Lost { completed: true }`, in
-    /// place of the closure's value.
+    /// The errors of [`acquire`](Self::acquire). With `strict` also those of
+    /// [`release`](BlockingGuard::release), in place of the closure's value.
     pub fn run<T>(self, body: impl FnOnce(HeldLock) -> T) -> Result<T, LockError> {
-        let guard = self.acquire()?;
-        let held = guard.held.clone();
-        let value = guard.scope(|| body(held));
-        guard.release().map(|()| value)
+        let BlockingGuard { entries, held } = self.acquire()?;
+        run_and_release(entries, || body(held))
     }
 }
 
@@ -164,7 +164,8 @@ impl BlockingGuard {
     ///
     /// # Errors
     ///
-    /// `Lost { completed: true }`, only with `strict`: the lock was lost before the release.
+    /// Only with `strict`: `Lost { completed: true }`, `HoldLimit` or `ShutDown`, if the lock had ended
+    /// before the release.
     pub fn release(self) -> Result<(), LockError> {
         release(self.entries)
     }
@@ -203,12 +204,20 @@ impl Acquire {
     /// the end.
     pub fn run_blocking<T>(self, body: impl FnOnce() -> T) -> Result<T, Failure> {
         let entries = self.enter_blocking().map_err(Failure::Refused)?;
-        let inside = entries.enter();
-        // The locked function's captures are dropped when it returns, before the release.
-        let value = body();
-        drop(inside);
-        release(entries).map(|()| value).map_err(Failure::Lost)
+        run_and_release(entries, body).map_err(Failure::Lost)
     }
+}
+
+/// Runs a locked function, and then releases its locks. A panic waits for the release too, because it
+/// may end the program before a release in the background is sent.
+fn run_and_release<T>(entries: Entries, function: impl FnOnce() -> T) -> Result<T, LockError> {
+    let inside = entries.enter();
+    // The locked function's captures are dropped when it ends, before the release.
+    let outcome = catch_unwind(AssertUnwindSafe(function));
+    drop(inside);
+    let released = release(entries);
+    let value = outcome.unwrap_or_else(|panic| resume_unwind(panic));
+    released.map(|()| value)
 }
 
 /// Releases the locks, blocking for the answer of the store.

@@ -1,16 +1,17 @@
 //! The blocking API.
 
 use std::cell::Cell;
+use std::panic::{AssertUnwindSafe, catch_unwind, panic_any};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use distlock::blocking::{BlockingClient, BlockingGuard};
 use distlock::settings::LockOptions;
-use distlock::{LockErrorKind, LockKey};
+use distlock::{LockClient, LockError, LockErrorKind, LockKey, distributed_lock};
 use futures_util::FutureExt;
 use testkit::{
-    CommandLog, RedisServer, Store, on_every_store_without_a_runtime, patient, unique_key,
+    CommandLog, Proxy, RedisServer, Store, on_every_store_without_a_runtime, patient, unique_key,
 };
 use tokio::task::coop::consume_budget;
 
@@ -120,6 +121,33 @@ fn a_panic_releases(store: &Store) {
     client(store).lock(key(&name)).options(patient).acquire().unwrap().release().unwrap();
     // Long before the lease of ten seconds ends.
     assert!(started.elapsed() < Duration::from_secs(5), "{:?}", started.elapsed());
+}
+
+/// The panic may end the program, and with it a release in the background.
+#[test]
+fn panic_reaches_the_caller_only_after_the_release() {
+    #[distributed_lock(key = "panics", client = locks)]
+    fn with_attribute(locks: &LockClient, work: &dyn Fn()) -> Result<(), LockError> {
+        work();
+        Ok(())
+    }
+    fn with_closure(locks: &LockClient, work: &dyn Fn()) -> Result<(), LockError> {
+        locks.blocking().lock(key("panics")).run(|_| work())
+    }
+    let (server, long) = (RedisServer::start(), Duration::from_secs(60));
+    for call in [with_attribute, with_closure] {
+        let proxy = Proxy::start(server.address());
+        let locks = patient(proxy.url()).wait(long).lease(long).build().unwrap();
+        let work = || {
+            proxy.delay_requests(Duration::from_millis(300));
+            panic_any(7_u8);
+        };
+
+        let payload = catch_unwind(AssertUnwindSafe(|| call(&locks, &work))).unwrap_err();
+
+        assert!(!server.run::<bool>(&["EXISTS", "panics"]));
+        assert_eq!(payload.downcast_ref(), Some(&7_u8));
+    }
 }
 
 fn max_hold_ends_renewal_but_not_the_body(store: &Store) {
