@@ -86,11 +86,12 @@ pub(super) async fn perform(
     guard: &LockGuard,
     work: impl Future<Output = Option<String>>,
 ) -> Ending {
-    match guard.scope(AssertUnwindSafe(work).catch_unwind()).await {
+    // Caught around `scope`, which drops the work after a loss: that drop can panic too.
+    match AssertUnwindSafe(guard.scope(work)).catch_unwind().await {
         Ok(Ok(None)) => Ending::Returned,
         Ok(Ok(Some(failure))) => Ending::Failed(failure),
-        Ok(Err(panic)) => Ending::Failed(describe(&*panic)),
-        Err(error) => Ending::Stopped(error),
+        Ok(Err(error)) => Ending::Stopped(error),
+        Err(panic) => Ending::Failed(describe(&*panic)),
     }
 }
 
