@@ -1,6 +1,6 @@
 //! `detach`, `attach` and `force_unlock`, which change the owner of a lock.
 
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::network::{Fault, play};
 use crate::{KEY, LEASE, REPEATED, RETRIED, key, seconds};
@@ -30,6 +30,44 @@ fn failed_attach_gives_the_lock_back_once_the_store_is_reachable() {
         network.calm_for(RETRIED).await;
         drop(network.other().attach(&detached).await.unwrap());
     });
+}
+
+#[test]
+fn put_back_whose_reply_is_lost_keeps_the_lock_that_the_next_worker_puts_back() {
+    play(async |network| {
+        let guard = network.other().lock(key()).acquire().await.unwrap();
+        let detached = guard.detach(LEASE).await.unwrap();
+        let guard = network.client().await.attach(&detached).await.unwrap();
+        network.next("replace", Fault::Outage(seconds(2)));
+        let next_worker = async {
+            sleep(seconds(1)).await;
+            network.other().attach(&detached).await.unwrap()
+        };
+
+        let (retried, guard) = tokio::join!(guard.put_back(&detached, LEASE), next_worker);
+        assert_eq!(retried.unwrap_err().owner(), Some(guard.owner()));
+        guard.put_back(&detached, LEASE).await.unwrap();
+
+        network.calm_for(REPEATED).await;
+        drop(network.other().attach(&detached).await.unwrap());
+    });
+}
+
+#[test]
+fn put_back_that_is_dropped_or_never_answered_releases_the_lock() {
+    for patience in [seconds(1), 10 * LEASE] {
+        play(async |network| {
+            let guard = network.other().lock(key()).acquire().await.unwrap();
+            let detached = guard.detach(LEASE).await.unwrap();
+            let guard = network.client().await.attach(&detached).await.unwrap();
+            network.next("replace", Fault::Outage(2 * LEASE));
+
+            let outcome = timeout(patience, guard.put_back(&detached, 10 * LEASE)).await;
+
+            assert!(!matches!(outcome, Ok(Ok(()))));
+            network.expect_free_after(REPEATED).await;
+        });
+    }
 }
 
 #[test]

@@ -79,6 +79,9 @@ impl LockGuard {
     /// The errors of [`detach`](Self::detach), and `Config` if `detached` differs from this guard
     /// in its key or its kind (exclusive lock, read lock or semaphore).
     ///
+    /// `Lost` can also mean that the lock was put back, but the store's reply was lost, and another
+    /// caller has attached since. That caller keeps the lock, and can put it back too.
+    ///
     /// # Examples
     ///
     /// ```
