@@ -32,11 +32,14 @@ pub(super) fn name_held_keys(error: LockError, attempt: &Attempt) -> LockError {
         0 => String::new(),
         more => format!(" and {more} more"),
     };
-    error.continued(&format!(
-        "; requested while holding {}{more}. Taking these keys in different orders can deadlock: \
-         take them all in the outermost call, everywhere, with `keys` or lock_all",
-        named.join(", "),
-    ))
+    // If an outer call has taken the key already, this call has waited for other nested calls.
+    let advice = if locks().any(|lock| Some(&*lock.key) == error.key()) {
+        ""
+    } else {
+        ". Taking these keys in different orders can deadlock: take them all in the outermost call, \
+         everywhere, with `keys` or lock_all"
+    };
+    error.continued(&format!("; requested while holding {}{more}{advice}", named.join(", ")))
 }
 
 /// The most keys that an error lists.

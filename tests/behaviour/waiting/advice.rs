@@ -93,6 +93,25 @@ async fn calls_that_take_keys_in_opposite_orders_are_told_what_they_hold() {
     served.unwrap();
 }
 
+#[tokio::test(start_paused = true)]
+async fn nested_calls_that_wait_for_each_other_are_not_advised_to_take_keys_that_they_hold() {
+    let client = LockClient::in_memory();
+    let transfer = async |from, to| {
+        let call = client.on(from).run(async |_| {
+            sleep(ms(10)).await;
+            client.on(to).run(|_| async {}).await
+        });
+        call.await.unwrap()
+    };
+
+    let both = client.lock_all(["account:1", "account:2"].map(literal)).run(async |_| {
+        tokio::try_join!(transfer("account:1", "account:2"), transfer("account:2", "account:1"))
+    });
+
+    let error = both.await.unwrap().unwrap_err();
+    assert_says(&error, &["await each", "while holding account:"], &["outermost"]);
+}
+
 /// The keys of one call are taken in order, so they are no cause of a deadlock.
 #[tokio::test(start_paused = true)]
 async fn timeout_names_the_keys_around_its_call_once_and_not_its_own() {
