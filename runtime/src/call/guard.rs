@@ -63,8 +63,8 @@ impl LockGuard {
     ///
     /// # Errors
     ///
-    /// `Lost { completed: true }`, only with `strict`: the lock was lost before the release, so
-    /// another holder may have run concurrently.
+    /// Only with `strict`: `Lost { completed: true }`, `HoldLimit` or `ShutDown`, if the lock had ended
+    /// before the release. Another holder may have run concurrently.
     pub async fn release(self) -> Result<(), LockError> {
         self.entries.release().await
     }

@@ -80,6 +80,7 @@ impl LockClient {
     /// - `Config`: the store does not support this (a quorum, or locks in files), or the client is
     ///   [read-only](crate::settings::LockClientBuilder::read_only).
     /// - `Backend`: the store did not reply within the default `wait`, or rejected the request.
+    ///   `wait` does not interrupt a request in flight, so on a silent store the call can take longer.
     ///
     /// # Examples
     ///

@@ -28,6 +28,8 @@ impl LockClient {
     /// # Errors
     ///
     /// - `Backend`: the store did not answer in time, or refused; the message says why.
+    /// - `Config`: the client is read-only, or the store does not support its default options.
+    /// - `InvalidKey`: the client's namespace makes the key invalid, for example too long.
     /// - `Lost`: the store lost the lock before its renewal.
     /// - `ShutDown`: the client was shut down.
     ///

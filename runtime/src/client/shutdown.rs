@@ -34,7 +34,8 @@ impl LockClient {
     ///
     /// # Cancel safety
     ///
-    /// Dropping the call leaves the client shut down for new callers; held locks stay held.
+    /// Dropping the call leaves the client shut down for new callers. If you drop it before the
+    /// deadline, held locks stay held. After the deadline, they have ended, and are no longer renewed.
     ///
     /// # Errors
     ///

@@ -143,9 +143,10 @@ impl HeldLock {
     ///
     /// # Errors
     ///
-    /// - `Lost`: the lock is no longer held.
+    /// - `Lost`, `HoldLimit`, `ShutDown`: the lock is no longer held.
     /// - `Config`: `lease` is below 100 ms.
-    /// - `Backend`: the store did not reply; the watchdog keeps retrying.
+    /// - `Backend`: the store did not reply. The extension is not retried, and the watchdog keeps
+    ///   renewing the lock with its previous lease.
     pub async fn extend(&self, lease: Duration) -> Result<(), LockError> {
         LockOptions::new().lease(lease).resolve()?;
         for frame in self.frames() {

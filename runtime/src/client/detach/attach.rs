@@ -49,7 +49,9 @@ impl LockClient {
     /// - `Lost`: the detached lock has expired, another caller has attached to it, its string was
     ///   truncated, or it is from another store.
     /// - `Config`: the store [does not support this](crate::guide::stores#features).
-    /// - `Backend`: the store did not reply within `wait`, or rejected the request.
+    /// - `Backend`: the store did not reply within `wait`, or rejected the request. `wait` does not
+    ///   interrupt a request in flight, so on a silent store the call can take longer than `wait`.
+    /// - `ForeignValue`: the key holds a value that is not a lock.
     /// - `ShutDown`: the client was shut down.
     ///
     /// # Examples
