@@ -52,7 +52,7 @@ enum State {
     /// About to ask the store.
     Start,
     /// A `contend` is in flight, and messages may overtake its reply. `announced` records a message
-    /// about a grant; `retry_at` is the earliest retry that `next_in_line` asked for.
+    /// about a grant; `retry_at` is the earliest retry that `next_in_line` or `interrupted` asked for.
     Asking { announced: bool, retry_at: Timestamp },
     /// In the store's queue. Asks again at `verify_at` if no message comes before.
     Queued { verify_at: Timestamp },
@@ -330,7 +330,11 @@ impl Contender {
 
     /// Schedules a retry soon: messages may have been missed, or the store may be reachable again.
     pub(crate) fn interrupted(&mut self, now: Timestamp, chance: Chance) {
-        if let State::Queued { verify_at: at } | State::Pausing { until: at } = &mut self.state {
+        // A request in flight may still be answered, with a place whose subscription has just ended.
+        if let State::Queued { verify_at: at }
+        | State::Pausing { until: at }
+        | State::Asking { retry_at: at, .. } = &mut self.state
+        {
             *at = (*at).min(now + chance.part_of(REJOIN_SPREAD));
         }
     }

@@ -30,6 +30,7 @@ macro_rules! on_every_setup {
 }
 
 mod balancer;
+mod ending;
 mod idle;
 mod limits;
 mod opening;
