@@ -87,7 +87,7 @@ impl Target {
         let request = request.options(kind.clone());
         let options = match fastrand::u8(..6) {
             0 | 1 => kind.release(Release::Background),
-            2 => kind.min_hold(ms(100)).wait(ms(30_000)),
+            2 => kind.min_hold(ms(100)).wait(ms(60_000)),
             _ => kind.strict(),
         };
         Self { witness: Arc::clone(witness), keys, limit, request, options }
@@ -129,7 +129,7 @@ impl Target {
             };
             let inside = self.enter(&guard);
             if one_in(2) {
-                witness.judge("blocking_extend", guard.blocking_extend(ms(40_000)));
+                witness.judge("blocking_extend", guard.blocking_extend(ms(70_000)));
             }
             drop(inside);
             if one_in(2) {

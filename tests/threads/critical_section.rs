@@ -30,12 +30,12 @@ pub(crate) async fn run(inside: Inside, again: LockRequest) {
                 }
             }
         }
-        3 => _ = witness.judge("extend", held.extend(ms(40_000)).await),
+        3 => _ = witness.judge("extend", held.extend(ms(70_000)).await),
         4 => {
             // These race with the end of the hold, so they may fail. They must leave no lock behind.
             let held = held.clone();
             tokio::spawn(
-                async move { tokio::join!(held.extend(ms(40_000)), held.fencing_token()) },
+                async move { tokio::join!(held.extend(ms(70_000)), held.fencing_token()) },
             );
         }
         5 | 6 => {

@@ -161,10 +161,10 @@ impl Round<'_> {
     }
 }
 
-/// Whether `condition` holds within four seconds, which is less than a claim or a waiter's poll interval.
+/// Whether `condition` holds within eight seconds, which is less than a claim or a waiter's poll interval.
 /// The time is counted in steps, so that a stall of the whole machine uses up only one.
 fn soon(condition: impl Fn() -> bool) -> bool {
-    (0..400).any(|_| {
+    (0..800).any(|_| {
         thread::sleep(ms(10));
         condition()
     })

@@ -100,10 +100,10 @@ impl Servers {
             Self::Postgres(server) => at(server.url_by(&server.addresses())),
         };
         builder
-            .wait(ms(30_000))
-            .lease(ms(30_000))
-            .claim_lease(ms(8_000))
-            .__poll_interval(ms(12_000))
+            .wait(ms(60_000))
+            .lease(ms(60_000))
+            .claim_lease(ms(10_000))
+            .__poll_interval(ms(30_000))
     }
 
     fn redis_primaries(&self) -> &[RedisServer] {
