@@ -291,13 +291,27 @@ async fn body_runs_in_each_way_while_the_lock_is_free() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_body_runs_whatever_the_store_answers() {
     for answer in ANSWERS {
-        let site = answer.site(ANSWERED, HASTY);
-        let calls = WAYS.iter().map(async |(name, run_body)| (name, run_body(site.clone()).await));
-        for (name, succeeded) in join_all(calls).await {
-            assert!(!succeeded, "{name} reports success: {answer:?}");
-        }
-        assert_eq!(site.counts().0, 0, "bodies that ran: {answer:?}");
+        expect_that_nothing_runs(&answer.site(ANSWERED, HASTY), *answer).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_locked_function_runs_if_the_self_test_gets_the_same_wrong_reply() {
+    for answer in ANSWERS {
+        if let Answer::ToTheTry(_) | Answer::ToEverything(_) = answer {
+            let site = answer.site(ANSWERED, HASTY);
+            site.proxy.include_self_test();
+            expect_that_nothing_runs(&site, *answer).await;
+        }
+    }
+}
+
+async fn expect_that_nothing_runs(site: &Site, answer: Answer) {
+    let calls = WAYS.iter().map(async |(name, run_body)| (name, run_body(site.clone()).await));
+    for (name, succeeded) in join_all(calls).await {
+        assert!(!succeeded, "{name} reports success: {answer:?}");
+    }
+    assert_eq!(site.counts().0, 0, "bodies that ran: {answer:?}");
 }
 
 /// The lock is granted, and its answer is late or lost. The call asks again, and its body runs once it has
@@ -311,14 +325,15 @@ async fn grant_that_was_not_heard_of_starts_no_body_without_its_lock() {
         ("cut", |proxy| proxy.cut_at_next_reply(acquire_command())),
         ("never sent", |proxy| proxy.cut_at_next_request(acquire_command())),
     ];
-    for (fault, make) in faults {
+    join_all(faults.map(async |(fault, make)| {
         for (name, run_body) in WAYS.iter().filter(|(name, _)| *name != "try") {
             let site = Site::new(LONG, HASTY);
             make(&site.proxy);
             assert!(run_body(site.clone()).await, "{name}, {fault}");
             assert_eq!(site.counts(), (1, 0), "(bodies, without their lock): {name}, {fault}");
         }
-    }
+    }))
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -5,6 +5,9 @@
 //! request, such as `"SET"` or `"CLIENT KILL"`, and applies to the next matching request on any
 //! connection. As with real TCP, nothing is lost from the middle of a stream: after a dropped
 //! reply, nothing more arrives on that connection.
+//!
+//! Rules skip what a `LockClient` sends to try a server: the self-test, and the probes of permissions,
+//! sharding and messages. These use the same commands as a lock, and would take a fault meant for one.
 
 mod gate;
 mod link;
@@ -180,6 +183,11 @@ impl Proxy {
     }
 
     // Faults of one request.
+
+    /// Until `heal`, rules also match the self-test and the probes.
+    pub fn include_self_test(&self) {
+        self.shared.rules().includes_self_test = true;
+    }
 
     /// The server runs the next such request; its reply is lost, and the connection is dead from then
     /// on but stays open: the client learns of it by its own time-out only.

@@ -9,8 +9,8 @@ use distlock::LockKey;
 use redis::aio::MultiplexedConnection;
 use redis::{AsyncCommands, AsyncConnectionConfig, PushInfo, PushKind, RedisResult, Script};
 use testkit::{
-    CommandLog, Data, Proxy, RedisServer, Store, eventually, free_port, is_port_free,
-    on_every_store, unique_key,
+    CommandLog, Data, Gate, Proxy, RedisServer, Store, eventually, free_port, is_port_free,
+    on_every_store, patient, unique_key,
 };
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::time::timeout;
@@ -163,6 +163,23 @@ async fn request_that_is_cut_does_not_run() {
 
     assert!(cut.unwrap_err().is_connection_dropped());
     assert_eq!(value(&server, "a").await, None);
+}
+
+/// Fails if the library changes the keys by which the proxy recognises these requests.
+#[tokio::test]
+async fn rules_skip_the_self_test_unless_it_is_included() {
+    for is_included in [false, true] {
+        let (_server, proxy) = behind_proxy();
+        if is_included {
+            proxy.include_self_test();
+        }
+        let gates = ["SET", "EVAL", "EVALSHA", "DEL"].map(|name| proxy.hold_next_request(name));
+        gates.iter().for_each(Gate::open);
+
+        patient(proxy.url()).wait(Duration::from_secs(60)).connect().await.unwrap();
+
+        assert_eq!(gates.map(|gate| gate.is_reached()), [is_included; 4]);
+    }
 }
 
 #[tokio::test]

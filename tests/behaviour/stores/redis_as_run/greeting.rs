@@ -38,6 +38,7 @@ async fn rights_are_checked_also_if_the_server_is_busy_at_first() {
     server.run::<()>(&["ACL", "SETUSER", "app", "on", ">sesame", "~*", "&*", "+@all", "-del"]);
     for reply in &NOT_NOW[..2] {
         let proxy = Proxy::start(server.address());
+        proxy.include_self_test();
         proxy.answer_next("EVAL", reply);
 
         let text = refusal_of(&format!("redis://app:sesame@{}", proxy.address())).await;

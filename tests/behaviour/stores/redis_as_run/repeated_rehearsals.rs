@@ -155,6 +155,7 @@ async fn callers_share_one_rehearsal_which_outlives_the_first_of_them() {
     let proxy = Proxy::start(server.address());
     let locks = patient(proxy.url()).wait(LONG).lease(LONG).connect().await.unwrap();
     server.run::<()>(&["CONFIG", "SET", "min-replicas-to-write", "0"]);
+    proxy.include_self_test();
     let (before, gate) = (rehearsals_at(&proxy), proxy.hold_next_reply("DEL"));
     let keys: Vec<_> = (0..50).map(|number| format!("stock:{number}")).collect();
     let mut calls: Vec<_> = keys.iter().map(|key| Box::pin(locks.on(key).acquire())).collect();

@@ -44,6 +44,7 @@ pub(super) struct Rules {
     pub(super) forget_idle: Option<Duration>,
     pub(super) requests: Vec<String>,
     pub(super) swallowed_greetings: Vec<Vec<u8>>,
+    pub(super) includes_self_test: bool,
     next: Vec<(Vec<String>, RequestFault)>,
     /// Whether a rule was added that delays or holds a single request or reply. Until `heal`, a
     /// `PING` then cuts its connection, because the library considers a slow connection dead if a
@@ -107,6 +108,9 @@ impl Rules {
     /// Logs a request and returns its fault, consuming the oldest one-time rule that matches.
     pub(super) fn meet(&mut self, words: &[String]) -> Option<RequestFault> {
         self.requests.push(words.iter().map(|word| shortened(word)).collect::<Vec<_>>().join(" "));
+        if !self.includes_self_test && words.iter().any(|word| is_key_of_self_test(word)) {
+            return None;
+        }
         let meets = |rule: &[String]| {
             rule.len() <= words.len()
                 && rule.iter().zip(words).all(|(rule, word)| rule.eq_ignore_ascii_case(word))
@@ -125,6 +129,11 @@ impl Rules {
         let requests = std::mem::take(&mut self.requests);
         *self = Self { requests, ..Self::default() };
     }
+}
+
+fn is_key_of_self_test(word: &str) -> bool {
+    let is_of_probe = [":probe", ":rights", ":route"].iter().any(|end| word.ends_with(end));
+    word.starts_with("distlock:") && (is_of_probe || word.contains(":rehearsal:"))
 }
 
 fn words_of(command: &str) -> Vec<String> {
