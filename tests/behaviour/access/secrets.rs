@@ -38,7 +38,7 @@ async fn password_that_is_not_percent_encoded_is_never_shown() {
 
 #[test]
 #[cfg_attr(not(feature = "postgres"), ignore = "needs --features postgres")]
-fn password_among_the_settings_is_not_shown() {
+fn password_among_the_settings_of_postgres_or_redis_is_not_shown() {
     for url in [
         "postgres://h1/shop?user=app&password=hunter@sesame",
         "redis://h1:6379,password=sesame",
@@ -59,23 +59,25 @@ fn connection_string_that_is_no_url_is_not_shown() {
 }
 
 #[test]
-#[cfg_attr(
-    not(all(feature = "mysql", feature = "zookeeper")),
-    ignore = "needs --features mysql,zookeeper"
-)]
-fn store_without_tls_refuses_certificates() {
-    for url in ["mysql://h1/shop", "zookeeper://h1/locks"] {
-        let builder = || LockClient::builder().url(url);
-        let error = builder().tls_root_cert("a certificate").build().unwrap_err();
-        let reason =
-            if url.starts_with("mysql") { "does not enable TLS" } else { "write zookeepers://" };
-        assert!(error.to_string().contains(reason), "{error}");
-    }
+#[cfg_attr(not(feature = "mysql"), ignore = "needs --features mysql")]
+fn mysql_without_tls_refuses_certificates() {
+    expect_refusal_of_certificates("mysql://h1/shop", "does not enable TLS");
 }
 
 #[test]
 #[cfg_attr(not(feature = "zookeeper"), ignore = "needs --features zookeeper")]
-fn store_without_accounts_refuses_credentials() {
+fn zookeeper_without_tls_refuses_certificates() {
+    expect_refusal_of_certificates("zookeeper://h1/locks", "write zookeepers://");
+}
+
+fn expect_refusal_of_certificates(url: &str, reason: &str) {
+    let error = LockClient::builder().url(url).tls_root_cert("a certificate").build().unwrap_err();
+    assert!(error.to_string().contains(reason), "{error}");
+}
+
+#[test]
+#[cfg_attr(not(feature = "zookeeper"), ignore = "needs --features zookeeper")]
+fn zookeeper_refuses_a_closure_for_credentials() {
     let ask = || async { Ok(distlock::settings::Credentials::password("sesame")) };
     let builder = LockClient::builder().url("zookeeper://h1/locks").credentials(ask);
     let error = builder.build().unwrap_err();

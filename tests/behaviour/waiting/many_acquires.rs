@@ -184,7 +184,7 @@ async fn silent_store_ends_all_queued_single_tries(scene: Scene) {
 
 #[tokio::test]
 #[cfg_attr(not(feature = "postgres"), ignore = "needs --features postgres")]
-async fn log_names_the_slow_store_once() {
+async fn slow_postgres_is_logged_once() {
     if ran_in_own_process() {
         return;
     }

@@ -222,15 +222,17 @@ async fn missing_permission_or_wrong_password_runs_no_body() {
 }
 
 #[tokio::test]
-#[cfg_attr(
-    not(all(feature = "mysql", feature = "postgres")),
-    ignore = "needs --features mysql,postgres"
-)]
-async fn missing_tables_in_postgres_or_mysql_run_no_body() {
-    for store in ["postgres", "mysql"] {
-        let server = StoreServer::start(store).unwrap();
-        mistake_runs_no_body(server.url_by(&server.addresses())).await;
-    }
+#[cfg_attr(not(feature = "postgres"), ignore = "needs --features postgres")]
+async fn locked_function_does_not_run_without_the_tables_in_postgres() {
+    let server = StoreServer::start("postgres").unwrap();
+    mistake_runs_no_body(server.url_by(&server.addresses())).await;
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "mysql"), ignore = "needs --features mysql")]
+async fn locked_function_does_not_run_without_the_tables_in_mysql() {
+    let server = StoreServer::start("mysql").unwrap();
+    mistake_runs_no_body(server.url_by(&server.addresses())).await;
 }
 
 /// A full server still answers the releases that follow the failed requests.

@@ -14,7 +14,7 @@ fn runs_one_at_a_time(place: &Place, url: &str) {
 
 #[cfg(feature = "mysql")]
 #[test]
-fn mariadb() {
+fn mysql() {
     let place = Place::shared();
     let server = testkit::MariadbServer::start();
     testkit::mysql_query(&server.url("mysql"), "CREATE DATABASE shop");
