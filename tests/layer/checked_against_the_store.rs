@@ -1,27 +1,18 @@
 //! `check` finds settings that the store cannot honour. It connects to nothing, so no server runs here.
 
-use std::time::Duration;
-
 use axum::Router;
 use axum::routing::post as on_post;
 use distlock::layer::{LockLayer, RequestHead};
-use distlock::settings::{LockClientBuilder, LockOptions};
+use distlock::settings::LockClientBuilder;
 use distlock::testing::MemoryStore;
 use distlock::{LockClient, LockError, LockKey};
 use tower::ServiceExt;
 
 use crate::kit::post;
 
-const SECOND: Duration = Duration::from_secs(1);
-
 /// A store without read locks.
 fn quorum() -> LockClientBuilder {
     LockClient::builder().quorum([(); 3].map(|()| MemoryStore::new()))
-}
-
-/// A store whose leases last for two seconds at least.
-fn etcd() -> LockClientBuilder {
-    LockClient::builder().url(format!("etcd://127.0.0.1:{}", testkit::free_port()))
 }
 
 fn by_function(builder: LockClientBuilder) -> LockLayer {
@@ -50,22 +41,6 @@ async fn expect_error_of_a_request(layer: LockLayer) {
 async fn kind_of_lock_that_the_store_lacks_is_found() {
     expect_error_of_a_request(by_template(quorum()).shared()).await;
     expect_error_of_a_request(by_function(quorum()).max_holders(2)).await;
-}
-
-#[tokio::test]
-#[cfg_attr(not(feature = "etcd"), ignore = "needs --features etcd")]
-async fn lease_that_is_too_short_for_the_store_is_found() {
-    expect_error_of_a_request(by_template(etcd()).lease(SECOND)).await;
-    expect_error_of_a_request(by_template(etcd().lease(SECOND))).await;
-    expect_error_of_a_request(by_function(etcd()).lease(SECOND)).await;
-    by_template(etcd().lease(SECOND)).lease(10 * SECOND).check().unwrap();
-}
-
-#[test]
-#[cfg_attr(not(feature = "etcd"), ignore = "needs --features etcd")]
-fn default_of_the_client_passes_if_the_keys_of_a_function_may_override_it() {
-    by_function(etcd().lease(SECOND)).check().unwrap();
-    by_function(etcd().lease(SECOND)).options(LockOptions::new().strict()).check().unwrap();
 }
 
 #[test]

@@ -9,7 +9,6 @@ mod kit;
 mod shop;
 
 // Tests, grouped by what can break.
-mod behind_nginx;
 mod checked_against_the_store;
 mod client_leaves;
 mod common_stacks;

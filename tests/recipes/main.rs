@@ -10,6 +10,7 @@
 //! mistakes in `warned/`.
 
 mod backlog;
+mod behind_nginx;
 mod consumer;
 mod controls;
 mod database;

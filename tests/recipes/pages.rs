@@ -51,11 +51,15 @@ fn readmes_show_the_program_that_is_built() {
 
 // The module `attribute` runs `main`.
 #[allow(dead_code)]
-mod readme {
+pub(crate) mod readme {
     use super::{LockKey, ServiceExt, http};
 
     include!("printed/attribute.rs");
     include!("printed/readme.rs");
+
+    pub(crate) fn service(locks: &LockClient) -> Router {
+        app(locks)
+    }
 
     #[tokio::test(start_paused = true)]
     async fn both_routes_take_one_lock() {

@@ -20,6 +20,7 @@ use crate::access::accounts::with_users;
 use crate::common::{LONG, LockText, RENEWED, SOON, WOKEN, ms, unpolled};
 
 mod bursts;
+mod layer;
 mod login;
 mod members;
 mod neighbours;

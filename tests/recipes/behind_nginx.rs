@@ -1,18 +1,22 @@
 //! Two instances behind a real nginx.
 
+use std::time::Duration;
+
 use axum::Router;
+use axum::body::Body;
 use axum::routing::any;
-use distlock::LockClient;
 use distlock::layer::LockLayer;
+use distlock::{LockClient, LockKey};
 use futures_util::future::join_all;
-use testkit::http::{fetch, serve};
+use testkit::http::{fetch, post, request, serve};
 use testkit::{Nginx, RedisServer};
 
-use crate::kit::{LONG, hold, request, waiters};
-use crate::request_bodies::{of_size, readme};
+use crate::instance::until;
+use crate::pages::readme;
+
+const LONG: Duration = Duration::from_secs(60);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[cfg_attr(not(feature = "full"), ignore = "needs --features full")]
 async fn refused_uploads_do_not_disable_the_readme_s_service() {
     let redis = RedisServer::start();
     let [first, second] = [(); 2].map(|()| {
@@ -22,12 +26,16 @@ async fn refused_uploads_do_not_disable_the_readme_s_service() {
     let instances = [serve(readme::service(&first)).await, serve(readme::service(&second)).await];
     let nginx = Nginx::start(&instances, "").await;
     let restock = |sku_id: &str, size| {
-        let answer = fetch(nginx.address(), of_size(&format!("/skus/{sku_id}/restock"), size));
+        let upload = post(&format!("/skus/{sku_id}/restock")).map(|_| Body::from(vec![b'x'; size]));
+        let answer = fetch(nginx.address(), upload);
         async move { answer.await.unwrap().status }
     };
-    let held = hold(&first, "stock:lock:7").await;
+    let held = first.lock(LockKey::literal("stock:lock:7")).acquire().await.unwrap();
     let queued = [(); 4].map(|()| tokio::spawn(restock("7", 100_000)));
-    tokio::join!(waiters(&first, 2), waiters(&second, 2));
+    for locks in [&first, &second] {
+        until("two uploads wait", async || locks.stats().locks.iter().any(|it| it.waiting == 2))
+            .await;
+    }
 
     for size in [100_000, 1_000_000] {
         assert_eq!(join_all((0..10).map(|_| restock("7", size))).await, [409; 10]);
@@ -43,7 +51,6 @@ async fn refused_uploads_do_not_disable_the_readme_s_service() {
 }
 
 #[tokio::test]
-#[cfg_attr(not(feature = "full"), ignore = "needs --features full")]
 async fn put_is_repeated_after_the_timeout_and_post_is_not() {
     let lock = LockLayer::new(&LockClient::in_memory(), "stock").wait(LONG);
     let app = Router::new().route("/", any(std::future::pending::<()>).layer(lock));
