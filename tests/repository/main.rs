@@ -5,4 +5,5 @@ mod hidden_paths;
 mod libraries;
 mod links;
 mod logged_events;
+mod test_names;
 mod translation;
