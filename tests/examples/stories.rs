@@ -75,6 +75,30 @@ fn prometheus_crate_gets_the_figures_of_stats() {
 }
 
 #[test]
+fn monitoring_prints_the_series_that_its_docs_show() {
+    let said = told(&mut example("monitoring"));
+
+    let docs = include_str!("../../examples/monitoring/main.rs").lines();
+    let shown: Vec<_> = docs.filter_map(|line| line.strip_prefix("//! distlock_")).collect();
+    assert!(!shown.is_empty());
+    for line in shown {
+        let (series, _value) = line.rsplit_once(' ').unwrap();
+        assert!(said.contains(series), "no {series} in:\n{said}");
+    }
+}
+
+#[test]
+fn traces_prints_the_wait_and_the_hold_of_each_call() {
+    let said = told(&mut example("traces"));
+
+    let (spans, last_line) = said.split_once("\n\n").expect(&said);
+    let names: Vec<_> = spans.lines().filter_map(|line| line.split_whitespace().nth(2)).collect();
+    let (acquire, hold) = ("distlock.acquire", "distlock.hold");
+    assert_eq!(names, ["order", acquire, hold, "bill", acquire, hold, acquire], "{said}");
+    assert!(last_line.starts_with("jobs:nightly is still held"), "{said}");
+}
+
+#[test]
 fn example_without_its_server_says_what_to_set() {
     for name in ["fenced_store", "hand_over"] {
         let output = example(name).env_remove("REDIS_URL").output().unwrap();
