@@ -16,6 +16,7 @@ mod other_programs;
 pub(crate) mod postgres;
 mod quorum;
 mod redis_as_run;
+mod replica_acks;
 mod replicas;
 mod sentinel;
 mod server;
