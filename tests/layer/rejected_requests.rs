@@ -5,7 +5,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::body::Body;
 use axum::routing::post as on_post;
-use distlock::layer::LockLayer;
+use distlock::layer::{Hold, LockLayer};
 use distlock::settings::LockOptions;
 use distlock::{HeldLock, LockClient, LockErrorKind};
 use http::{Request, Response, StatusCode};
@@ -213,6 +213,24 @@ on_basic_stores! {
                 );
             }
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn lock_lost_before_the_response_has_an_unknown_outcome_with_either_hold() {
+    for hold in [Hold::UntilResponse, Hold::UntilBodyEnd] {
+        let (store, door) = (Store::memory(), Door::closed());
+        let layer = LockLayer::new(&store.client(), "layer").hold(hold);
+        let app = slow_app(layer, &door);
+
+        let (answer, ()) = tokio::join!(ask(&app, post("/")), async {
+            door.wait_for_entry(1).await;
+            store.remove("layer").await;
+        });
+
+        assert_eq!(door.inside(), 0, "the handler is dropped");
+        assert_eq!(answer.status, StatusCode::SERVICE_UNAVAILABLE, "{hold:?}");
+        assert!(answer.text().contains("The outcome is unknown"), "{hold:?}: {answer:?}");
     }
 }
 

@@ -42,6 +42,7 @@ on_basic_stores! {
             ("/names/%C3%BC", "ü"),
             ("/files/a%62/c", "%2Ffiles%2Fab%2Fc:POST"),
             ("/search?x=1&q=a+b%2F", "a%20b%2F:north"),
+            ("/search?%71=7", "7:north"),
         ];
         for (uri, key) in cases {
             let answer = ask(&app, with_header(post(uri), "x-tenant", "north")).await;
@@ -91,6 +92,7 @@ on_basic_stores! {
             post("/search"),
             post("/search?q="),
             post("/search?q=1&q=2"),
+            post("/search?q=1&%71=2"),
             post("/tenant"),
             with_header(with_header(post("/tenant"), "x-tenant", "a"), "x-tenant", "b"),
         ];
