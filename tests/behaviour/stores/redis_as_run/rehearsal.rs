@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use distlock::LockRequest;
 use testkit::{Imitation, Proxy, RedisServer, eventually, patient};
 use tokio::time::sleep;
 
@@ -162,6 +163,32 @@ async fn server_that_took_no_lock_at_connect_is_tried_before_its_first_grant() {
         }
         fit.on("free").try_acquire().await.unwrap().unwrap().release().await.unwrap();
         guard.release().await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn postponed_self_test_runs_before_the_first_grant_of_each_kind() {
+    type Kind = fn(LockRequest) -> LockRequest;
+    let cases: [(&str, &str, Kind); 5] = [
+        ("", "fenced", LockRequest::fencing),
+        ("", "read", LockRequest::shared),
+        ("", "semaphore", |request| request.max_holders(2)),
+        ("redisson+", "exclusive", |request| request),
+        ("redisson+", "fenced", LockRequest::fencing),
+    ];
+    for (scheme, key, kind) in cases {
+        let server = RedisServer::with_arguments(&["--maxmemory", "1"]);
+        // The self-test ends with a `DEL`, which now finds that the release has left the key.
+        let proxy = Imitation::of_requests(server.address(), |words| {
+            (words[0] == "DEL").then(|| ":1".to_owned())
+        });
+        let url = format!("{scheme}{}", proxy.url());
+        let locks = patient(url).wait(LONG).connect().await.unwrap();
+        server.run::<()>(&["CONFIG", "SET", "maxmemory", "0"]);
+
+        let error = kind(locks.on(key)).try_acquire().await.expect_err(key);
+
+        assert!(error.to_string().contains("in the self-test"), "{scheme}{key}: {error}");
     }
 }
 
