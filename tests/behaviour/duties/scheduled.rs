@@ -413,6 +413,21 @@ async fn tick_runs_though_the_drain_begins_while_its_claim_is_on_the_way() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn wait_for_a_claimed_tick_counts_against_the_deadline_of_shutdown() {
+    let fleet = Fleet::new();
+    let _earlier_run = fleet.store.client().on(&fleet.key).acquire().await.unwrap();
+    let instance = fleet.quick("a", 0);
+    let endless = tokio::spawn(instance.locks.on("request").run(|_| pending::<()>()));
+    fleet.until(1_011).await;
+    let start = Instant::now();
+
+    instance.locks.shutdown(seconds(20)).await.unwrap();
+
+    assert_eq!(start.elapsed().as_secs(), 20);
+    assert_eq!(endless.await.unwrap().unwrap_err().kind(), LockErrorKind::ShutDown);
+}
+
+#[tokio::test(start_paused = true)]
 async fn shutdown_that_is_dropped_while_it_waits_for_a_tick_leaves_the_client_shut_down() {
     let fleet = Fleet::new();
     let _earlier_run = fleet.store.client().on(&fleet.key).acquire().await.unwrap();

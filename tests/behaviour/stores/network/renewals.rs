@@ -66,6 +66,24 @@ async fn renewal_that_is_refused_for_a_moment_is_tried_again() {
     assert!(survives(&scene, &client, ms(3_000), ms(4_000)).await);
 }
 
+#[tokio::test]
+async fn lost_does_not_name_a_failure_from_before_a_successful_renewal() {
+    let scene = Scene::new();
+    let client = scene.warm(scene.patient().wait(LONG)).await;
+    scene.proxy.answer_next(&scripts::call_of(scripts::RENEW), "-BUSY an earlier reason");
+
+    let call = client.on(&scene.key).lease(RENEWED).run(async |_| {
+        renews(&client, 1).await;
+        // Later renewals only time out, and a timeout does not replace a recorded failure.
+        scene.proxy.stall();
+        std::future::pending::<()>().await;
+    });
+
+    let error = call.await.unwrap_err();
+    assert_eq!(error.kind(), LockErrorKind::Lost { completed: false });
+    assert!(!error.to_string().contains("earlier reason"), "{error}");
+}
+
 /// Connecting takes several round trips, too long for a short lease whose renewal is already due.
 /// So the driver connects as soon as such a lease begins, even if it is never renewed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
