@@ -60,7 +60,8 @@ async fn a_waker_that_panics_keeps_no_other_request_waiting() {
 
     impl std::task::Wake for Panics {
         fn wake(self: Arc<Self>) {
-            panic!("of a waker, on purpose");
+            // Not `panic!`: printing its backtrace can take longer than this test waits.
+            panic::resume_unwind(Box::new("of a waker, on purpose"));
         }
     }
 
