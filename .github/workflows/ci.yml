@@ -13,6 +13,12 @@ on:
 permissions:
   contents: read
 
+# A push to a pull request cancels its outdated run. Every other run has a group of its own, since GitHub
+# would cancel a run that is still queued in a shared group.
+concurrency:
+  group: ${{ github.workflow }}-${{ github.event_name == 'pull_request' && github.ref || github.run_id }}
+  cancel-in-progress: true
+
 # The Rust that we test. It is pinned, since a new lint or a reworded compiler message would fail every
 # pull request. Raise it here, in the image below, and with cargo-semver-checks in .ci/run.
 env:
@@ -27,11 +33,12 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
+        # Each row is a job, so a lint is reported early and hides no failed test.
         # "" is the default stages. The extended checks run each week, and by hand. So do the rows with
         # "newest", which show what the next Rust and newer dependencies will break.
         include: >-
           ${{ fromJSON((github.event_name == 'push' || github.event_name == 'pull_request')
-          && '[{"stages": ""}, {"stages": "deny workflow"}]'
+          && '[{"stages": "lints deny workflow"}, {"stages": "tests"}]'
           || '[{"stages": "", "newest": "rust"}, {"stages": "", "newest": "dependencies"},
           {"stages": "all_servers"}, {"stages": "all_stores"}, {"stages": "all_peers"}, {"stages": "older_releases"},
           {"stages": "all_features platforms oldest_rust"}, {"stages": "lower_bounds docs_rs packages"},
