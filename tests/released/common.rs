@@ -1,7 +1,6 @@
 //! What the tests of all releases use.
 
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Version {
@@ -9,12 +8,9 @@ pub(crate) enum Version {
     Current,
 }
 
-pub(crate) fn wait(what: &str, mut is_so: impl FnMut() -> bool) {
-    let start = Instant::now();
-    while !is_so() {
-        assert!(start.elapsed() < LIMIT, "not within {LIMIT:?}: {what}");
-        thread::sleep(Duration::from_millis(5));
-    }
+#[track_caller]
+pub(crate) fn wait(what: &str, condition: impl FnMut() -> bool) {
+    testkit::eventually_blocking(what, LIMIT, condition);
 }
 
 pub(crate) const LIMIT: Duration = Duration::from_secs(60);

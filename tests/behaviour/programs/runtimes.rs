@@ -13,7 +13,8 @@ use std::time::{Duration, Instant};
 use distlock::LockErrorKind;
 use distlock::settings::Release;
 use testkit::{
-    Orders, Process, RedisServer, Store, on_every_store_without_a_runtime, patient, unique_key,
+    Orders, Process, RedisServer, Store, eventually_blocking, on_every_store_without_a_runtime,
+    patient, unique_key,
 };
 use tokio::runtime::{Builder, Runtime};
 
@@ -44,15 +45,6 @@ fn multi_thread() -> Runtime {
     Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap()
 }
 
-#[track_caller]
-fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
-    let start = Instant::now();
-    while !condition() {
-        assert!(start.elapsed() < SOON, "not within {SOON:?}: {what}");
-        thread::sleep(ms(2));
-    }
-}
-
 fn poll_outside<F: Future>(future: std::pin::Pin<&mut F>) -> Poll<F::Output> {
     future.poll(&mut Context::from_waker(Waker::noop()))
 }
@@ -72,7 +64,7 @@ fn client_is_used_from_one_runtime_after_the_other(store: &Store) {
         });
         // The waiter may have got the lock locally while its request to join the store's queue was
         // in flight. That request is undone in the background.
-        eventually("nothing is left", || stands.owner().is_none());
+        eventually_blocking("nothing is left", SOON, || stands.owner().is_none());
     }
 }
 
@@ -106,7 +98,7 @@ fn lock_passes_from_a_runtime_to_another_one(store: &Store) {
     // `first` exists, but nobody polls it from here on.
     let waiter = client.clone();
     let dropped = thread::spawn(move || {
-        eventually("the second call waits", || !waiter.held().waiting().is_empty());
+        eventually_blocking("the second call waits", SOON, || !waiter.held().waiting().is_empty());
         drop(guard);
     });
 
@@ -116,7 +108,7 @@ fn lock_passes_from_a_runtime_to_another_one(store: &Store) {
     second.block_on(guard.release()).unwrap();
     drop(first);
     let stands = StandsNow::of(store, &key);
-    eventually("the key is free", || stands.owner().is_none());
+    eventually_blocking("the key is free", SOON, || stands.owner().is_none());
 }
 
 fn waiter_of_a_runtime_that_stopped_is_passed_over(store: &Store) {
@@ -157,7 +149,7 @@ fn call_left_behind_in_a_stopped_runtime_holds_nothing_up(store: &Store) {
         }
     }
 
-    eventually("what it had sent is undone", || stands.owner().is_none());
+    eventually_blocking("what it had sent is undone", SOON, || stands.owner().is_none());
     running.block_on(client.on(&key).run(|_| async {})).unwrap();
     drop(stopped);
 }
@@ -174,12 +166,12 @@ fn runtime_that_ends_releases_its_bodies(store: &Store) {
             std::future::pending::<()>().await;
         }));
     }
-    eventually("both are in", || inside.now() == 2);
+    eventually_blocking("both are in", SOON, || inside.now() == 2);
 
     drop(runtime);
 
     assert_eq!(inside.now(), 0);
-    eventually("released without its runtime", || stands.owner().is_none());
+    eventually_blocking("released without its runtime", SOON, || stands.owner().is_none());
 }
 
 /// The driver sends the release if the caller's runtime is dropped or no longer polled.
@@ -194,7 +186,7 @@ fn release_in_the_background_needs_no_runtime_after_the_call(store: &Store) {
         runtime.block_on(request.run(|_| async {})).unwrap();
 
         let stopped = (!ends).then_some(runtime);
-        eventually("it is free", || stands.owner().is_none());
+        eventually_blocking("it is free", SOON, || stands.owner().is_none());
         drop(stopped);
         current_thread().block_on(async {
             let guard = client.on(&key).try_acquire().await.unwrap();
@@ -290,7 +282,7 @@ fn hold_of_a_runtime_that_is_not_polled_is_renewed() {
     // Extend the lease, so that only a release can free the key.
     runtime.block_on(guard.extend(LONG)).unwrap();
     drop(guard);
-    eventually("released, without its runtime", || stands.owner().is_none());
+    eventually_blocking("released, without its runtime", SOON, || stands.owner().is_none());
     drop(runtime);
 }
 
@@ -356,9 +348,9 @@ fn dropped_clients_leave_no_thread_behind() {
     for _ in 0..20 {
         let client = patient(orders.text("url")).build().unwrap();
         let _guard = runtime.block_on(client.on(&key).wait(LONG).acquire()).unwrap();
-        eventually("a driver renews the lock", || drivers() > 0);
+        eventually_blocking("a driver renews the lock", SOON, || drivers() > 0);
     }
-    eventually("the driver threads end with their clients", || drivers() == 0);
+    eventually_blocking("the driver threads end with their clients", SOON, || drivers() == 0);
 }
 
 /// A waker of the user's runs on the driver's thread. If it panics, other holds are renewed all the same.
@@ -381,7 +373,7 @@ fn panic_of_a_waker_does_not_end_the_renewals() {
     let mut waiter = Box::pin(client.on(&key).wait(LONG).acquire());
     // Poll until the call is queued. With a slow store the driver has no waiter to wake before
     // that.
-    eventually("it stands in the queue", || {
+    eventually_blocking("it stands in the queue", SOON, || {
         let waker = Waker::noop();
         assert!(waiter.as_mut().poll(&mut Context::from_waker(waker)).is_pending());
         let Store::Redis(server) = &store else { unreachable!() };

@@ -4,11 +4,11 @@
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::sync::{Arc, LazyLock};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use redis::{FromRedisValue, RedisResult};
 
+use super::eventually::eventually_blocking;
 use super::port::free_port;
 use super::proxy::Proxy;
 use super::redis_server::{Data, RedisServer};
@@ -109,17 +109,19 @@ impl Cluster {
         for (index, replica) in self.servers.iter().enumerate().skip(PRIMARIES) {
             // The replica may not know its primary yet.
             let words = ["CLUSTER", "REPLICATE", &self.ids[index - PRIMARIES]];
-            wait("the replica knows its primary", || replica.try_run::<()>(&words).is_ok());
+            eventually_blocking("the replica knows its primary", LIMIT, || {
+                replica.try_run::<()>(&words).is_ok()
+            });
         }
         let all = format!("cluster_known_nodes:{}\r", self.servers.len());
-        wait("every node knows all of the cluster", || {
+        eventually_blocking("every node knows all of the cluster", LIMIT, || {
             self.servers.iter().all(|server| {
                 let info: String = server.run(&["CLUSTER", "INFO"]);
                 info.contains("cluster_state:ok") && info.contains(&all) && self.agrees(server)
             })
         });
         for replica in &self.servers[PRIMARIES..] {
-            wait("the replica is in step", || {
+            eventually_blocking("the replica is in step", LIMIT, || {
                 replica.run::<String>(&["INFO", "replication"]).contains("master_link_status:up")
             });
         }
@@ -215,7 +217,7 @@ impl Cluster {
     pub fn begin_to_move(&self, key: &str, from: usize, to: usize) -> Migration<'_> {
         let migration = Migration { cluster: self, slot: self.slot(key), from, to };
         // Retry: the slot may have just moved to `from`, and not every node knows that yet.
-        wait("the slot can be taken in", || {
+        eventually_blocking("the slot can be taken in", LIMIT, || {
             migration.set(to, "IMPORTING", from).is_ok()
                 && migration.set(from, "MIGRATING", to).is_ok()
         });
@@ -255,11 +257,11 @@ impl Cluster {
 
     /// Waits until a former primary is an in-sync replica of its successor.
     pub fn wait_for_replica(&self, index: usize) {
-        wait("it is a replica in step", || {
+        eventually_blocking("it is a replica in step", LIMIT, || {
             let info: String = self.servers[index].run(&["INFO", "replication"]);
             info.contains("role:slave") && info.contains("master_link_status:up")
         });
-        wait("no node takes it for dead", || {
+        eventually_blocking("no node takes it for dead", LIMIT, || {
             self.servers
                 .iter()
                 .all(|server| !server.run::<String>(&["CLUSTER", "NODES"]).contains("fail"))
@@ -270,7 +272,7 @@ impl Cluster {
     pub fn serving(&self, key: &str) -> usize {
         let serves = |server: &RedisServer| server.try_run::<()>(&["EXISTS", key]).is_ok();
         let mut found = None;
-        wait("a node serves the key", || {
+        eventually_blocking("a node serves the key", LIMIT, || {
             found = self.servers.iter().position(serves);
             found.is_some()
         });
@@ -283,7 +285,7 @@ impl Cluster {
     }
 
     fn wait_for_primary(&self, index: usize) {
-        wait("the replica has taken over", || self.is_primary(index));
+        eventually_blocking("the replica has taken over", LIMIT, || self.is_primary(index));
     }
 
     pub fn is_primary(&self, index: usize) -> bool {
@@ -310,7 +312,7 @@ impl Migration<'_> {
 
     /// Moves the remaining keys, then assigns the slot to its new primary.
     pub fn finish(self) {
-        wait("the slot has moved", || {
+        eventually_blocking("the slot has moved", LIMIT, || {
             self.move_keys();
             // Redis refuses this if a key was added in the meantime.
             self.set(self.to, "NODE", self.to).is_ok()
@@ -351,14 +353,6 @@ fn give_slots(server: &RedisServer, slots: RangeInclusive<u16>) {
     let mut words = vec!["CLUSTER", "ADDSLOTS"];
     words.extend(slots.iter().map(String::as_str));
     server.run::<()>(&words);
-}
-
-fn wait(what: &str, mut condition: impl FnMut() -> bool) {
-    let start = Instant::now();
-    while !condition() {
-        assert!(start.elapsed() < LIMIT, "not within {LIMIT:?}: {what}");
-        thread::sleep(Duration::from_millis(10));
-    }
 }
 
 const PRIMARIES: usize = 3;

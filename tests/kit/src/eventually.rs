@@ -30,6 +30,17 @@ pub fn eventually(
     }
 }
 
+/// Like [`eventually`], for synchronous code: it blocks the thread, and ignores paused time.
+#[track_caller]
+pub fn eventually_blocking(what: &str, limit: Duration, mut condition: impl FnMut() -> bool) {
+    let start = std::time::Instant::now();
+    while !condition() {
+        assert!(start.elapsed() < limit, "not within {limit:?}: {what}");
+        // Back off, since some conditions connect to a server that is still starting.
+        std::thread::sleep((start.elapsed() / 20).clamp(POLL_EVERY, 10 * POLL_EVERY));
+    }
+}
+
 /// A key under `prefix` that no other test, test run or process uses.
 pub fn unique_key(prefix: &str) -> String {
     static NEXT: AtomicU64 = AtomicU64::new(0);

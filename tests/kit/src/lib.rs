@@ -55,7 +55,7 @@ pub use self::cargo::{built, example, repository};
 pub use self::cluster::{Cluster, Migration, Plan};
 pub use self::commands::{CommandLog, Mark};
 pub use self::compatible_server::CompatibleServer;
-pub use self::eventually::{eventually, unique_key};
+pub use self::eventually::{eventually, eventually_blocking, unique_key};
 pub use self::folder::server_folder;
 pub use self::imitation::Imitation;
 pub use self::machine::remove_variables;

@@ -4,12 +4,13 @@ use std::path::PathBuf;
 use std::process::{ChildStdin, Stdio};
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use std::{fs, process, thread};
 
 #[cfg(feature = "mysql")]
 use mysql_async::{Conn, Opts, Row, prelude::Queryable};
 
+use super::eventually::eventually_blocking;
 use super::machine::server_command;
 use super::storage;
 #[cfg(not(feature = "mysql"))]
@@ -64,7 +65,7 @@ impl MariadbServer {
             .spawn()
             .unwrap();
         let server = Self { folder, _life: running.stdin.take().unwrap() };
-        wait_until("the server is ready", || {
+        eventually_blocking("the server is ready", START_LIMIT, || {
             let log = || fs::read_to_string(server.folder.join("log")).unwrap_or_default();
             assert!(running.try_wait().unwrap().is_none(), "no server: {}", log());
             try_run(&server.url("mysql"), "SELECT 1").is_ok()
@@ -101,7 +102,7 @@ impl MariadbServer {
         run(&url, "INSERT INTO before_restart VALUES (1)");
         // The server may exit before it replies.
         let _ = try_run(&url, "SHUTDOWN");
-        wait_until("the server runs again", || {
+        eventually_blocking("the server runs again", START_LIMIT, || {
             try_run(&url, "SELECT * FROM before_restart").is_ok_and(|rows| rows.is_empty())
         });
         run(&url, "DROP TABLE before_restart");
@@ -135,10 +136,4 @@ fn texts(row: Row) -> Vec<Option<String>> {
     row.unwrap().into_iter().map(mysql_async::from_value).collect()
 }
 
-fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    while !condition() {
-        assert!(Instant::now() < deadline, "in vain: {what}");
-        thread::sleep(Duration::from_millis(20));
-    }
-}
+const START_LIMIT: Duration = Duration::from_secs(60);

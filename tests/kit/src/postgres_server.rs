@@ -5,12 +5,13 @@ use std::path::{Path, PathBuf};
 use std::process::{self, Child, Command, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, Once, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use std::{env, fs, thread};
 
 #[cfg(feature = "postgres")]
 use tokio_postgres::{NoTls, SimpleQueryMessage, SimpleQueryRow};
 
+use super::eventually::eventually_blocking;
 use super::machine::{remove_variables, server_command};
 #[cfg(not(feature = "postgres"))]
 use super::without_drivers::postgres::SimpleQueryRow;
@@ -123,7 +124,9 @@ impl PostgresServer {
         let server = Self::shared();
         POOLER.call_once(|| at_exit::stop(&start_pooler(&server.folder), "KILL", &server.folder));
         let url = server.url_at(POOLER_PORT, database);
-        eventually("the pooler answers", || try_query(&url, "SELECT 1").is_ok());
+        eventually_blocking("the pooler answers", START_LIMIT, || {
+            try_query(&url, "SELECT 1").is_ok()
+        });
         url
     }
 
@@ -145,7 +148,9 @@ impl PostgresServer {
     fn wait(&self) {
         let port = self.settings.iter().find_map(|setting| setting.strip_prefix("port="));
         let url = self.url_at(port.map_or(5432, |port| port.parse().unwrap()), "postgres");
-        eventually("postgres is ready", || try_query(&url, "SELECT 1").is_ok());
+        eventually_blocking("postgres is ready", START_LIMIT, || {
+            try_query(&url, "SELECT 1").is_ok()
+        });
     }
 }
 
@@ -244,13 +249,7 @@ pub fn try_query(
     })
 }
 
-fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    while !condition() {
-        assert!(Instant::now() < deadline, "in vain: {what}");
-        thread::sleep(Duration::from_millis(20));
-    }
-}
+const START_LIMIT: Duration = Duration::from_secs(60);
 
 const POOLER_PORT: u16 = 6432;
 

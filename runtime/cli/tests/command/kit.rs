@@ -195,12 +195,8 @@ pub(crate) fn run_printed_commands(said: &str) -> usize {
 
 /// Waits for a condition.
 #[track_caller]
-pub(crate) fn until(what: &str, mut condition: impl FnMut() -> bool) {
-    let start = Instant::now();
-    while !condition() {
-        assert!(start.elapsed() < LIMIT, "in vain: {what}");
-        thread::sleep(Duration::from_millis(5));
-    }
+pub(crate) fn until(what: &str, condition: impl FnMut() -> bool) {
+    testkit::eventually_blocking(what, LIMIT, condition);
 }
 
 pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_distlock");

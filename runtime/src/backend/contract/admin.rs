@@ -1,6 +1,7 @@
 //! Admin requests: listing and inspecting locks, and replacing their owners.
 
 use futures_util::future::join_all;
+use tokio::time::sleep;
 
 use super::*;
 use crate::backend::{AdminChannel, Holder, Renewal, Renewed, Replaced};

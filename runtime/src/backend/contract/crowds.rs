@@ -2,6 +2,7 @@
 //! waiter is told.
 
 use futures_util::future::join_all;
+use tokio::time::{Instant, sleep};
 
 use super::groups::{among, is_in};
 use super::*;

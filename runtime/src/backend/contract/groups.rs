@@ -1,5 +1,7 @@
 //! Several owners that hold one lock together.
 
+use tokio::time::sleep;
+
 use super::*;
 use crate::backend::{Renewal, Renewed};
 

@@ -6,8 +6,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
-
 use super::{Acquired, Backend, Channel, Contended, Lock, Released, StoreErrorKind, StoreResult};
 
 #[cfg(feature = "cluster")]
@@ -118,11 +116,7 @@ pub(crate) async fn hold(channel: &dyn Channel, lock: &Lock) {
 }
 
 pub(crate) async fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(30);
-    while !condition() {
-        assert!(Instant::now() < deadline, "timed out waiting until {what}");
-        sleep(Duration::from_millis(2)).await;
-    }
+    testkit::eventually(what, Duration::from_secs(30), async move || condition()).await;
 }
 
 // Long enough not to expire in a test: on a busy machine, a few hundred requests can take a minute.

@@ -1,5 +1,7 @@
 //! Several contenders for one key.
 
+use tokio::time::sleep;
+
 use super::*;
 
 on_every_store! {
