@@ -40,8 +40,7 @@ async fn health(address: SocketAddr) -> ServingStatus {
 #[test]
 fn page_shows_the_files_that_run() {
     let page = fs::read_to_string(repository().join("runtime/docs/grpc.md")).unwrap();
-    let blocks = page.split("```").skip(1).step_by(2);
-    let blocks: Vec<_> = blocks.map(|block| block.split_once('\n').unwrap().1).collect();
+    let blocks: Vec<_> = testkit::code_blocks(&page).map(|(_, code)| code).collect();
 
     let files = [
         include_str!("../recipes/printed/shop.proto"),

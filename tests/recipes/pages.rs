@@ -125,9 +125,9 @@ mod attribute {
 
 /// The code blocks of a page that are in this language.
 pub(crate) fn blocks(page: &str, language: &str) -> Vec<String> {
-    let (text, start) = (read(page), format!("{language}\n"));
-    let blocks = text.split("```").skip(1).step_by(2);
-    blocks.filter_map(|block| block.strip_prefix(&start)).map(str::to_owned).collect()
+    let text = read(page);
+    let blocks = testkit::code_blocks(&text).filter(|(found, _)| *found == language);
+    blocks.map(|(_, code)| code.to_owned()).collect()
 }
 
 /// A cell of the table of recipes by faults. Faults with the same results share a column.

@@ -1,8 +1,9 @@
 //! The Chinese walk-through shows the code of the English one, which `tests/examples` runs.
 
 use std::fs;
+use std::iter::once;
 
-use testkit::repository;
+use testkit::{code_blocks, repository};
 
 #[test]
 fn chinese_walk_through_has_the_code_of_the_english_one() {
@@ -15,6 +16,6 @@ fn chinese_walk_through_has_the_code_of_the_english_one() {
 /// The lines of a page's code blocks, without their comments, which are translated.
 fn code(page: &str) -> Vec<String> {
     let text = fs::read_to_string(repository().join(page)).unwrap();
-    let lines = text.split("```").skip(1).step_by(2).flat_map(str::lines);
+    let lines = code_blocks(&text).flat_map(|(language, code)| once(language).chain(code.lines()));
     lines.map(|line| line.split_once("// ").map_or(line, |(code, _)| code).to_owned()).collect()
 }

@@ -157,9 +157,9 @@ fn alerts_and_dashboard_name_what_is_there() {
 fn page_sets_the_exporter_up_as_the_example_does() {
     let page = testkit::repository().join("runtime/docs/metrics.md");
     let page = fs::read_to_string(page).unwrap();
-    let code = page.split("```").find(|code| code.contains("PrometheusBuilder::new")).unwrap();
+    let code = testkit::code_block_with(&page, "PrometheusBuilder::new");
     let example = read("main.rs");
-    for line in code.lines().skip(1).map(str::trim) {
+    for line in code.lines().map(str::trim) {
         assert!(example.lines().any(|other| other.trim() == line), "not in the example: {line}");
     }
 }

@@ -315,8 +315,7 @@ async fn servers_and_sentinels_have_passwords_of_their_own() {
 async fn documented_rights_at_the_sentinels_are_enough() {
     let setup = start(SentinelOptions::default()).await;
     let documented = include_str!("../../../runtime/docs/redis.md");
-    let block = documented.lines().skip_while(|line| !line.starts_with("ACL SETUSER locks_watch "));
-    for line in block.take_while(|line| *line != "```") {
+    for line in testkit::code_block_with(documented, "ACL SETUSER locks_watch ").lines() {
         setup.run_at_sentinels::<()>(&line.split(' ').collect::<Vec<_>>());
     }
     setup.restart_sentinels();

@@ -74,11 +74,12 @@ async fn a_database_that_is_not_there_is_refused() {
 
 /// The commands in the manual's block that creates `user`, each as its words.
 fn printed(user: &str) -> Vec<Vec<&'static str>> {
-    let pages =
-        [include_str!("../../../../docs/redis.md"), include_str!("../../../../docs/operating.md")];
-    let mut blocks = pages.iter().flat_map(|page| page.split("```"));
-    let block = blocks.find(|block| block.contains(&format!("\nACL SETUSER {user} "))).unwrap();
-    block.lines().skip(1).map(|line| line.split(' ').collect()).collect()
+    let pages = concat!(
+        include_str!("../../../../docs/redis.md"),
+        include_str!("../../../../docs/operating.md")
+    );
+    let block = testkit::code_block_with(pages, &format!("ACL SETUSER {user} "));
+    block.lines().map(|line| line.split(' ').collect()).collect()
 }
 
 /// The `ACL SETUSER` command that the manual gives for `user`.

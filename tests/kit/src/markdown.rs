@@ -1,0 +1,13 @@
+//! The code that a page prints, for tests that run or compare it.
+
+/// The fenced blocks of a Markdown text: the language of each, such as `rust,ignore`, and its code.
+pub fn code_blocks(page: &str) -> impl Iterator<Item = (&str, &str)> {
+    let blocks = page.split("```").skip(1).step_by(2);
+    blocks.map(|block| block.split_once('\n').expect("the code begins on a new line"))
+}
+
+/// The code of the first block that contains `text`. Panics if there is none.
+pub fn code_block_with<'a>(page: &'a str, text: &str) -> &'a str {
+    let found = code_blocks(page).find(|(_, code)| code.contains(text));
+    found.unwrap_or_else(|| panic!("no code block contains {text:?}")).1
+}
