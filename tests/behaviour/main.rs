@@ -81,10 +81,11 @@ mod common;
 mod duties;
 mod holding;
 mod keys;
-mod logged;
 mod operating;
 mod programs;
 mod sharing;
 mod stores;
 mod tokens;
 mod waiting;
+
+use testkit::logged;

@@ -1,6 +1,5 @@
 //! The layer's log events.
 
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use axum::Router;
@@ -8,21 +7,24 @@ use axum::routing::post as on_post;
 use distlock::layer::{LockLayer, RequestHead};
 use distlock::{HeldLock, LockClient, LockKey};
 use http::StatusCode;
+use testkit::logged::ThreadLog;
 use testkit::{Data, RedisServer, eventually};
-use tracing::field::{Field, Visit};
-use tracing::span::{Attributes, Id, Record};
-use tracing::{Event, Level, Metadata, Subscriber};
+use tracing::Level;
 
 use crate::kit::{SOON, ask, hold, post};
 use crate::own_answers::rejecting;
 
 /// Notes the level, the error and the message of each event of the library.
-#[derive(Clone, Default)]
-struct Notes(Arc<Mutex<Vec<(Level, String, String)>>>);
+struct Notes(ThreadLog);
 
 impl Notes {
     fn take(&self) -> Vec<(Level, String, String)> {
-        std::mem::take(&mut *self.0.lock().unwrap())
+        let entries = self.0.take().into_iter();
+        entries
+            .filter_map(|it| Some((it.level?, it.field("distlock.error"), it.field("message"))))
+            // Each hold has these two, also the ones that a test takes itself.
+            .filter(|(.., message)| message != "lock acquired" && message != "lock released")
+            .collect()
     }
 
     /// Takes the messages of all warnings recorded so far.
@@ -32,54 +34,9 @@ impl Notes {
     }
 }
 
-impl Subscriber for Notes {
-    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        metadata.target().starts_with("distlock")
-    }
-
-    fn new_span(&self, _: &Attributes<'_>) -> Id {
-        Id::from_u64(1)
-    }
-
-    fn record(&self, _: &Id, _: &Record<'_>) {}
-
-    fn record_follows_from(&self, _: &Id, _: &Id) {}
-
-    fn event(&self, event: &Event<'_>) {
-        let mut fields = Fields::default();
-        event.record(&mut fields);
-        let level = *event.metadata().level();
-        // Each hold has these two, also the ones that a test takes itself.
-        if !["lock acquired", "lock released"].contains(&&*fields.message) {
-            self.0.lock().unwrap().push((level, fields.error, fields.message));
-        }
-    }
-
-    fn enter(&self, _: &Id) {}
-
-    fn exit(&self, _: &Id) {}
-}
-
-#[derive(Default)]
-struct Fields {
-    error: String,
-    message: String,
-}
-
-impl Visit for Fields {
-    fn record_debug(&mut self, field: &Field, value: &dyn std::fmt::Debug) {
-        match field.name() {
-            "distlock.error" => self.error = format!("{value:?}"),
-            "message" => self.message = format!("{value:?}"),
-            _ => {}
-        }
-    }
-}
-
 #[tokio::test]
 async fn faults_of_the_service_are_errors_and_contention_is_not() {
-    let notes = Notes::default();
-    let _quiet = tracing::subscriber::set_default(notes.clone());
+    let notes = Notes(ThreadLog::listen());
     let client = LockClient::in_memory();
     let layer = LockLayer::new(&client, "layer:trace").wait(Duration::ZERO);
     let app = |layer| Router::new().route("/", on_post(|| async {}).route_layer(layer));
@@ -108,8 +65,7 @@ async fn faults_of_the_service_are_errors_and_contention_is_not() {
 
 #[tokio::test]
 async fn work_of_a_fallback_without_its_lock_is_warned_of_once() {
-    let notes = Notes::default();
-    let _quiet = tracing::subscriber::set_default(notes.clone());
+    let notes = Notes(ThreadLog::listen());
     let client = LockClient::in_memory();
     let layer = || LockLayer::new(&client, "layer:<path>");
     let unknown = Router::new().layer(layer());
@@ -139,8 +95,7 @@ async fn work_of_a_fallback_without_its_lock_is_warned_of_once() {
 
 #[tokio::test]
 async fn lost_store_is_one_line_and_so_is_its_return() {
-    let notes = Notes::default();
-    let _quiet = tracing::subscriber::set_default(notes.clone());
+    let notes = Notes(ThreadLog::listen());
     let server = RedisServer::start();
     let client = LockClient::builder().url(server.url()).build().unwrap();
     let layer = LockLayer::new(&client, "layer:outage");
@@ -171,8 +126,7 @@ async fn lost_store_is_one_line_and_so_is_its_return() {
 
 #[tokio::test]
 async fn ambiguous_placeholder_keeps_its_key_and_is_warned_of_once() {
-    let notes = Notes::default();
-    let _quiet = tracing::subscriber::set_default(notes.clone());
+    let notes = Notes(ThreadLog::listen());
     let client = LockClient::in_memory();
     for (template, outer, inner, key, expected) in [
         ("k:<path>", "/1", "/{*path}", "k:%2F1%2F2", Some("`<path>` takes the whole path")),
@@ -237,8 +191,7 @@ async fn server_error_of_a_key_function_is_a_warning_that_does_not_flood() {
     if testkit::ran_in_own_process() {
         return;
     }
-    let notes = Notes::default();
-    let _quiet = tracing::subscriber::set_default(notes.clone());
+    let notes = Notes(ThreadLog::listen());
     for (status, expected) in [(401, Level::DEBUG), (500, Level::WARN), (503, Level::WARN)] {
         ask(&rejecting(StatusCode::from_u16(status).unwrap()), post("/cart")).await;
 
@@ -256,8 +209,7 @@ async fn server_error_of_a_key_function_is_a_warning_that_does_not_flood() {
 
 #[tokio::test(start_paused = true)]
 async fn timeout_names_its_key_before_any_hint() {
-    let notes = Notes::default();
-    let _quiet = tracing::subscriber::set_default(notes.clone());
+    let notes = Notes(ThreadLog::listen());
     let client = LockClient::in_memory();
     let _held = hold(&client, "stock:7").await;
     let app = Router::new()

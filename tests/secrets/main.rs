@@ -1,10 +1,9 @@
 //! URLs, keys and settings as people mistype them: no message shows a secret, and each names the cause.
 
-#[path = "../behaviour/logged.rs"]
-mod logged;
-
 mod messages;
 mod pages;
 mod stores;
 mod sweep;
 mod typed;
+
+use testkit::logged;

@@ -13,6 +13,8 @@ pub mod damage;
 mod eventually;
 mod folder;
 mod imitation;
+#[cfg(feature = "logged")]
+pub mod logged;
 mod machine;
 mod markdown;
 mod port;
