@@ -207,7 +207,8 @@ async fn lose_a_reply(cluster: &Cluster, step: &str, lose: fn(&Proxy, &str)) {
         }
         _ => {
             let guard = client.on(&key).acquire().await.unwrap();
-            lose(proxy, &release);
+            // With the key, since the client of an earlier step may still repeat its release.
+            lose(proxy, &format!("{release} 3 {key}"));
             guard
         }
     };

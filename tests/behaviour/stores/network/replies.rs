@@ -42,8 +42,8 @@ async fn acquire_whose_reply_is_lost_is_one_hold_all_the_same() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lock_that_is_handed_over_is_taken_once_though_the_reply_is_lost() {
     let faults: [(&str, Fault); 2] = [
-        ("dropped", |scene| scene.proxy.drop_next_reply("EVALSHA")),
-        ("cut", |scene| scene.proxy.cut_at_next_reply("EVALSHA")),
+        ("dropped", |scene| scene.proxy.drop_next_reply(&call_of(REPLACE))),
+        ("cut", |scene| scene.proxy.cut_at_next_reply(&call_of(REPLACE))),
     ];
     for (fault, make) in faults {
         let scene = Scene::new();
