@@ -195,9 +195,12 @@ mod tests {
 
     #[test]
     fn permissions_are_those_of_the_manual() {
-        // The published package does not include the manual.
-        let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/redis.md");
-        let Ok(page) = std::fs::read_to_string(page) else { return };
+        let package = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
+        // Cargo adds this file to the published package, which does not include the manual.
+        if package.join("Cargo.toml.orig").exists() {
+            return;
+        }
+        let page = std::fs::read_to_string(package.join("../docs/redis.md")).unwrap();
         let line = page.lines().find(|line| line.starts_with("ACL SETUSER locks ")).unwrap();
         let mut documented: Vec<_> = line.split(' ').filter(|word| word.starts_with('+')).collect();
         let mut tried: Vec<_> = PERMISSIONS.iter().map(|(permission, _)| *permission).collect();
