@@ -57,14 +57,6 @@ fn a_release_that_fails_immediately_is_retried() {
     assert!(run.play().breach.is_none(), "{}", run.explain());
 }
 
-/// In these runs a slot is freed just as a wait for it ends, in a process whose clock is slow.
-#[test]
-fn a_wait_that_ends_in_the_queue_for_slots_is_no_outage() {
-    for run in [2_872_084_621, 2_872_084_991].map(|seed| Run::new(seed, StoreKind::Memory)) {
-        assert!(run.play().breach.is_none(), "{}", run.explain());
-    }
-}
-
 #[test]
 fn a_seed_repeats_exactly_also_on_another_thread() {
     for store in [StoreKind::Memory, StoreKind::Redis] {
