@@ -164,8 +164,7 @@ async fn braces_without_a_placeholder_keep_their_key_and_are_logged_when_the_lay
     if testkit::ran_in_own_process() {
         return;
     }
-    let notes = Notes::default();
-    let _quiet = tracing::subscriber::set_default(notes.clone());
+    let notes = Notes(ThreadLog::listen());
     let client = LockClient::in_memory();
     for (text, count) in [("k:{sku_id as u64}", 1), ("k:{*name}", 1), ("{shop}:k", 0), ("k:{7}", 0)]
     {
