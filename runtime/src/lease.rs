@@ -348,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn holder_that_looks_late_is_told_of_max_hold_not_of_the_lease() {
+    fn late_check_reports_max_hold_rather_than_an_expired_lease() {
         let lease = lease(Some(LEASE / 2));
 
         assert_eq!(lease.over_at(Timestamp::ZERO + 2 * LEASE), Some(HoldEnd::Lost(Loss::Limit)));

@@ -125,7 +125,7 @@ impl Shop for North {
 }
 
 #[tokio::test]
-async fn the_lock_is_held_while_the_body_runs() {
+async fn the_lock_is_held_while_the_locked_function_runs() {
     with_default(async |client| {
         let mut north = North { id: 1 };
         assert!(north.by_ref(&client, 2).await.unwrap());

@@ -43,7 +43,7 @@ async fn busy_lock_gives_the_value_and_every_other_error_is_returned() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn error_of_the_body_and_a_lost_lock_are_returned() {
+async fn error_of_the_locked_function_and_a_lost_lock_are_returned() {
     #[distributed_lock(key = "outer", if_busy = Ok(()))]
     async fn passes_on() -> Result<(), LockError> {
         Err(LockError::from_kind(LockErrorKind::Timeout))
@@ -121,7 +121,7 @@ async fn value_may_take_parameters_and_await() {
 }
 
 #[test]
-fn plain_function_with_several_keys_is_busy_if_any_is() {
+fn synchronous_function_with_several_keys_is_busy_if_any_key_is() {
     #[distributed_lock(keys = ["<one>", "<other>"], client = locks, wait = "0s", if_busy = Ok(false))]
     fn both(locks: &LockClient, one: &str, other: &str) -> Result<bool, LockError> {
         Ok(true)

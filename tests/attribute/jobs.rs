@@ -35,7 +35,7 @@ async fn job_runs_once_while_its_key_stays() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn job_that_gives_up_its_minimum_can_run_again_at_once() {
+async fn job_that_gives_up_min_hold_can_run_again_immediately() {
     let client = LockClient::in_memory();
 
     nightly(&client, false).await.unwrap();
@@ -100,7 +100,7 @@ async fn with_standby(client: &LockClient, works: bool) -> Result<(), LockError>
 }
 
 #[tokio::test(start_paused = true)]
-async fn process_that_stands_by_runs_the_job_only_if_it_is_given_up() {
+async fn standby_runs_the_job_only_if_it_is_given_up() {
     let store = MemoryStore::new();
     let clients =
         [(); 2].map(|()| LockClient::builder().memory_store(store.clone()).build().unwrap());

@@ -21,7 +21,7 @@ lock_template! {
 }
 
 #[tokio::test(start_paused = true)]
-async fn attribute_stops_its_body_at_the_limit() {
+async fn attribute_cancels_the_locked_function_at_max_hold() {
     #[distributed_lock(key = "report", max_hold = "5s")]
     async fn hangs() -> Result<(), LockError> {
         pending().await

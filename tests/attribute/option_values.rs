@@ -173,7 +173,7 @@ async fn fails_open(client: &LockClient) -> Result<bool, LockError> {
 }
 
 #[tokio::test]
-async fn without_a_store_a_body_runs_only_where_its_site_says_so() {
+async fn without_a_store_a_function_runs_unlocked_only_if_it_opts_in() {
     let client = client_without_server();
 
     assert_eq!(kind(fails_closed(&client).await), LockErrorKind::Backend);

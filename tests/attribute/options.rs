@@ -23,7 +23,7 @@ async fn probe(client: &LockClient, id: u64) -> Result<bool, LockError> {
 }
 
 #[tokio::test]
-async fn the_key_is_held_while_the_body_runs_and_free_after() {
+async fn the_key_is_held_while_the_locked_function_runs_and_free_after() {
     let client = LockClient::in_memory();
 
     assert!(probe(&client, 7).await.unwrap());
@@ -37,7 +37,7 @@ async fn contended_call(client: &LockClient, id: u64) -> Result<(), LockError> {
 }
 
 #[tokio::test]
-async fn a_refused_lock_is_the_error_and_the_body_does_not_run() {
+async fn a_refused_lock_is_the_error_and_the_locked_function_does_not_run() {
     let client = LockClient::in_memory();
 
     let outcome = contended(&client, "attr:contended:7", contended_call(&client, 7)).await;
@@ -104,7 +104,7 @@ impl Shop {
 }
 
 #[tokio::test]
-async fn the_client_may_be_behind_self() {
+async fn the_lock_client_may_be_a_field_of_self() {
     let shop = Shop { locks: Arc::new(LockClient::in_memory()), name: "north".into() };
 
     assert!(shop.sell(1).await.unwrap());
@@ -122,7 +122,7 @@ async fn with_fallback(client: &LockClient, label: String) -> Result<String, Loc
 }
 
 #[tokio::test]
-async fn fallback_is_the_value_when_the_body_never_started() {
+async fn fallback_is_the_value_when_the_locked_function_never_started() {
     let client = LockClient::in_memory();
     let call = || with_fallback(&client, "a".into());
 

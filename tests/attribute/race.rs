@@ -70,7 +70,7 @@ pub(crate) fn assert_says(outcome: Result<usize, RaceError>, words: &str) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failure_tells_the_interleaving_and_the_remedies() {
+async fn failure_shows_the_interleaving_and_the_remedies() {
     let counter = Counter::default();
     let outcome = counter.race(async |_| locked(counter.add_blindly()).await.unwrap()).await;
 
@@ -154,7 +154,7 @@ async fn write_after_the_release_is_named() {
 
 /// Only a rival that is paused between its read and its write loses an update here.
 #[tokio::test(start_paused = true)]
-async fn slow_rival_is_not_taken_for_a_blocked_one() {
+async fn slow_second_call_is_not_mistaken_for_a_blocked_call() {
     let (counter, slow) = (Counter::default(), || sleep(Duration::from_secs(1)));
     let rival = async |_| {
         for _ in 0..3 {

@@ -46,7 +46,7 @@ async fn order_that_is_deleted_after_a_refused_write_fails() {
 
 /// The first call has something to undo only if the rival has overtaken it.
 #[tokio::test(start_paused = true)]
-async fn body_is_also_stopped_some_steps_after_the_loss() {
+async fn locked_function_is_also_stopped_some_steps_after_the_loss() {
     let items = Cell::new(1);
     let sale = async || {
         if add(&items, -1).await < 0 {
@@ -60,7 +60,7 @@ async fn body_is_also_stopped_some_steps_after_the_loss() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn transfer_in_two_statements_fails_wherever_a_body_is_stopped() {
+async fn transfer_in_two_statements_fails_wherever_a_locked_function_is_stopped() {
     for entrance in ["attribute", "keys", "scope", "layer", "signal", "guard"] {
         let (debits, credits) = (Counter::default(), Counter::default());
         let books = (debits.clone(), credits.clone());

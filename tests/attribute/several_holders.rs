@@ -42,7 +42,7 @@ async fn write(client: &LockClient) -> Result<(), LockError> {
 }
 
 #[tokio::test]
-async fn shared_calls_run_beside_each_other_but_not_beside_an_ordinary_one() {
+async fn read_locks_run_concurrently_and_exclude_a_writer() {
     let client = LockClient::in_memory();
     let reader = client.lock(LockKey::literal("holders:read")).shared().acquire().await.unwrap();
 

@@ -274,7 +274,7 @@ async fn unit(flag: bool) {
 }
 
 #[tokio::test]
-async fn inference_and_coercion_reach_into_the_body() {
+async fn inference_and_coercion_reach_into_the_locked_function() {
     with_default(async |_| {
         assert_eq!(coerces(3).await.unwrap()(), 3);
         assert_eq!(infers(true).await.unwrap(), None);

@@ -302,7 +302,7 @@ async fn stores_without_a_server_use_no_credentials_and_no_certificates() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn holder_in_memory_is_told_of_lose_but_not_of_remove() {
+async fn holder_in_memory_is_notified_of_lose_but_not_of_remove() {
     let (locks, store) = client();
     for (take_away, is_told) in
         [(MemoryStore::lose as fn(&MemoryStore, &str), true), (MemoryStore::remove, false)]

@@ -53,7 +53,7 @@ async fn second_instance_gets_the_lock_of_a_killed_one() {
 }
 
 #[tokio::test]
-async fn plain_kill_lets_the_report_finish_and_leaves_no_lock() {
+async fn sigterm_lets_the_report_finish_and_leaves_no_lock() {
     report_finishes_after(Signal::TERM).await;
 }
 

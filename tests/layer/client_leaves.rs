@@ -174,7 +174,7 @@ async fn lock_lost_in_mid_body_never_looks_like_a_clean_end() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn handler_that_calls_its_own_route_is_refused_and_told_why() {
+async fn handler_that_calls_its_own_route_is_refused_as_a_likely_deadlock() {
     let server = RedisServer::start();
     let client = LockClient::connect(&server.url()).await.unwrap();
     let layer = LockLayer::new(&client, "layer:self").wait(QUEUED);

@@ -187,7 +187,7 @@ on_basic_stores! {
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_the_layer_a_body_is_dropped_and_counted() {
+async fn without_the_layer_a_locked_function_is_dropped_and_counted() {
     // A guard cannot tell a drop half-way from its usual end, and the last way drops no handler.
     for (way, counted) in WAYS.into_iter().zip([1, 1, 0, 1, 1, 0]) {
         let shop = Shop::new(&Store::memory());
@@ -217,7 +217,7 @@ async fn timeout_outside_answers_and_lets_the_handler_end() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn timeout_beneath_still_drops_the_body_and_is_counted() {
+async fn timeout_beneath_still_drops_the_locked_function_and_is_counted() {
     let shop = Shop::new(&Store::memory());
     let timeout = TimeoutLayer::with_status_code(StatusCode::GATEWAY_TIMEOUT, SOON);
     let app = shop.routes().layer(timeout).layer(FinishLayer::new());

@@ -287,7 +287,7 @@ async fn only_with_a_pass(request: Request, next: Next) -> Response {
 }
 
 #[tokio::test]
-async fn what_stands_before_the_lock_turns_requests_away_without_a_command() {
+async fn outer_layer_rejects_requests_without_a_lock_command() {
     let server = RedisServer::start();
     let client = LockClient::connect(&server.url()).await.unwrap();
     let log = CommandLog::start(&server);

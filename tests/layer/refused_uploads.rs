@@ -68,7 +68,7 @@ async fn connection_serves_the_next_request_after_a_refusal() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn refusal_stands_if_a_limit_ends_the_discarding() {
+async fn refusal_keeps_its_status_if_a_limit_ends_the_discarding() {
     let (layer, _held) = full().await;
     for (uri, status) in REFUSALS {
         let mut hurried = post(uri);

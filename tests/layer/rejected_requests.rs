@@ -297,7 +297,7 @@ on_basic_stores! {
 }
 
 on_basic_stores! {
-    async fn strict_layer_tells_that_the_lock_was_gone_at_the_end(store: Store): leases unwatched {
+    async fn strict_layer_reports_a_loss_that_the_release_finds(store: Store): leases unwatched {
         let key = unique_key("layer");
         let door = Door::closed();
         let layer = LockLayer::new(&store.client(), key.clone()).strict();

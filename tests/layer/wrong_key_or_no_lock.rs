@@ -170,7 +170,7 @@ fn mounted(place: &str, layer: LockLayer) -> Router {
 }
 
 #[tokio::test]
-async fn unmatched_path_sends_no_lock_command_wherever_the_layer_stands() {
+async fn unmatched_path_sends_no_lock_command_wherever_the_layer_is_mounted() {
     let server = RedisServer::start();
     let client = LockClient::connect(&server.url()).await.unwrap();
     let log = CommandLog::start(&server);
@@ -382,7 +382,7 @@ async fn host_gives_one_key_in_both_versions_of_http() {
 }
 
 #[tokio::test]
-async fn router_that_is_not_understood_is_told_the_version_of_axum() {
+async fn error_for_an_unknown_router_names_the_version_of_axum() {
     let layer = LockLayer::new(&LockClient::in_memory(), "stock:<sku_id>");
     let error = layer.check_path("/skus/:sku_id").unwrap_err();
     assert!(error.to_string().contains("axum 0.8"), "{error}");

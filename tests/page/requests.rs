@@ -76,7 +76,7 @@ async fn page_is_never_cached_nor_framed() {
 }
 
 #[tokio::test]
-async fn locks_of_this_process_are_there_at_once_with_their_names() {
+async fn locks_of_this_process_are_listed_immediately_with_their_names() {
     let locks_client = LockClient::in_memory();
     let app = app(page_of(&locks_client));
     let sku_id = 7;
@@ -94,7 +94,7 @@ async fn locks_of_this_process_are_there_at_once_with_their_names() {
 }
 
 #[tokio::test]
-async fn losses_and_time_outs_are_told_apart() {
+async fn losses_and_timeouts_are_counted_separately() {
     let client = patient(LockClient::builder().memory_store(MemoryStore::new()));
     let app = app(page_of(&client));
     let guard = client.lock(LockKey::literal("a")).acquire().await.unwrap();

@@ -43,7 +43,7 @@ on_topologies! {
     fencing_tokens_grow_from_one_to_the_other: server sentinels cluster;
     lock_that_redisson_takes_away_is_lost: server sentinels cluster;
     busy_java_service_leaves_us_a_share: server cluster;
-    client_of_the_other_format_is_told_what_to_write: server;
+    error_for_the_wrong_lock_format_names_the_scheme_to_use: server;
 }
 
 /// Not a test: the `main` of a child process.
@@ -153,7 +153,7 @@ async fn busy_java_service_leaves_us_a_share(fleet: &Fleet) {
     }
 }
 
-async fn client_of_the_other_format_is_told_what_to_write(fleet: &Fleet) {
+async fn error_for_the_wrong_lock_format_names_the_scheme_to_use(fleet: &Fleet) {
     let mut java = fleet.java(WATCHDOG);
     let client = patient(fleet.url()).wait(LONG).build().unwrap();
     assert_eq!(java.ask("a", "lock stock:7"), "locked");

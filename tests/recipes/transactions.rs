@@ -73,7 +73,7 @@ async fn hang_up_or_loss_in_begin_leaves_no_transaction_open() {
 }
 
 #[tokio::test]
-async fn control_body_that_is_dropped_in_begin_loses_the_next_sale() {
+async fn control_locked_function_that_is_dropped_in_begin_loses_the_next_sale() {
     #[distributed_lock(key = "stock:lock:<sku_id>")]
     async fn buy(State(db): State<PgPool>, Path(sku_id): Path<i64>) -> Result<(), Error> {
         let mut tx = db.begin().await?;

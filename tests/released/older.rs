@@ -60,7 +60,7 @@ fn they_queue_and_wake_each_other_in_a_cluster() {
 }
 
 #[test]
-fn they_pass_over_a_frozen_waiter() {
+fn they_skip_a_frozen_waiter() {
     let server = RedisServer::shared();
     in_every_mix(|first, second, is_fenced| {
         pass_over(&Fleet::new(Redis::Single(&server), is_fenced), first, second);

@@ -15,7 +15,7 @@ fn number(warning: &str, field: &str) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn store_that_is_lost_is_told_once_and_once_when_it_is_back() {
+async fn outage_is_logged_once_at_its_start_and_once_at_its_end() {
     if testkit::ran_in_own_process() {
         return;
     }
@@ -88,7 +88,7 @@ async fn nothing_is_back_after_a_failure_that_was_no_outage() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn locks_that_are_lost_together_are_told_in_a_few_lines() {
+async fn locks_that_are_lost_together_are_logged_in_a_few_lines() {
     const LOCKS: usize = 300;
     if testkit::ran_in_own_process() {
         return;

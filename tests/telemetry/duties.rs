@@ -31,7 +31,7 @@ fn nonzero(exporter: &PrometheusHandle, metric: &str) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn standby_tells_whether_it_follows_leads_or_cannot_reach_the_store() {
+async fn standby_reports_whether_it_follows_leads_or_cannot_reach_the_store() {
     if testkit::ran_in_own_process() {
         return;
     }
@@ -221,7 +221,7 @@ fn shows_times(exporter: &PrometheusHandle, name: &str, wanted: [u64; 3]) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn gauges_tell_the_last_success_the_last_tick_and_the_next() {
+async fn gauges_show_the_last_success_the_last_tick_and_the_next() {
     if testkit::ran_in_own_process() {
         return;
     }
@@ -280,7 +280,7 @@ async fn job_tells_at_its_start(url: String, told: &str) {
 }
 
 #[tokio::test]
-async fn job_tells_of_a_wrong_password_at_its_start_and_goes_on() {
+async fn job_logs_a_wrong_password_at_its_start_and_goes_on() {
     if testkit::ran_in_own_process() {
         return;
     }
@@ -290,7 +290,7 @@ async fn job_tells_of_a_wrong_password_at_its_start_and_goes_on() {
 
 #[tokio::test]
 #[cfg_attr(not(feature = "postgres"), ignore = "needs --features postgres")]
-async fn job_tells_of_a_missing_migration_on_postgres_at_its_start_and_goes_on() {
+async fn job_logs_a_missing_migration_on_postgres_at_its_start_and_goes_on() {
     if testkit::ran_in_own_process() {
         return;
     }

@@ -93,7 +93,7 @@ async fn bad_input_and_a_shutdown_are_warnings_and_other_mistakes_are_errors() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn busy_lock_an_outage_a_stopped_body_and_a_returned_error_add_no_line() {
+async fn busy_lock_an_outage_a_stopped_locked_function_and_a_returned_error_add_no_line() {
     #[distributed_lock(key = "hangs", max_hold = "1s", fallback_with = |_| false)]
     async fn hangs() -> bool {
         pending().await

@@ -36,7 +36,7 @@ fn client() -> LockClient {
 }
 
 #[tokio::test]
-async fn age_of_a_hold_grows_while_its_body_only_sleeps_and_is_gone_after_its_end() {
+async fn age_of_a_hold_grows_while_its_locked_function_only_sleeps_and_is_gone_after_its_end() {
     if testkit::ran_in_own_process() {
         return;
     }

@@ -5,7 +5,7 @@
 
 mod alerts;
 mod bursts;
-mod dropped_bodies;
+mod dropped_functions;
 mod duties;
 mod fallbacks;
 mod gauges;

@@ -36,7 +36,7 @@ async fn task_whose_lock_has_ended_is_logged() {
 }
 
 #[tokio::test]
-async fn signal_beneath_a_lock_that_cancels_is_logged_once_for_each_async_body() {
+async fn signal_beneath_a_lock_that_cancels_is_logged_once_for_each_async_function() {
     #[distributed_lock(key = "attribute", on_lost = "signal")]
     async fn attribute() -> Result<(), LockError> {
         Ok(())

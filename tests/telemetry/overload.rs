@@ -48,7 +48,7 @@ async fn timeouts_and_full_queues_are_summed_up_once_a_minute() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn single_tries_rare_timeouts_and_outages_are_no_overload() {
+async fn try_locks_rare_timeouts_and_outages_are_no_overload() {
     if testkit::ran_in_own_process() {
         return;
     }

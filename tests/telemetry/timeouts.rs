@@ -35,7 +35,7 @@ async fn diagnose(locks: &LockClient) -> LockReport {
 }
 
 #[tokio::test(start_paused = true)]
-async fn short_waits_behind_one_holder_are_a_long_wait_until_it_is_gone() {
+async fn repeated_timeouts_are_diagnosed_as_a_long_wait_until_the_holder_changes() {
     let [holder, web] = clients();
     let guard = cart(&holder, 7).acquire().await.unwrap();
 
@@ -74,7 +74,7 @@ async fn series_begins_anew_with_another_holder_or_after_a_minute() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn single_tries_and_timeouts_on_a_resting_key_do_not_count() {
+async fn try_locks_and_timeouts_on_a_resting_key_do_not_count() {
     let [holder, web] = clients();
     let _guard = cart(&holder, 8).acquire().await.unwrap();
     cart(&holder, 7).min_hold(HALF_AN_HOUR).run(|_| async {}).await.unwrap();

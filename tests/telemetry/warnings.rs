@@ -37,7 +37,7 @@ async fn use_both_connections(server: &RedisServer, url: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn policy_that_evicts_locks_is_told_once_for_each_client() {
+async fn policy_that_evicts_locks_is_logged_once_for_each_client() {
     if testkit::ran_in_own_process() {
         return;
     }
@@ -62,7 +62,7 @@ async fn policy_that_evicts_locks_is_told_once_for_each_client() {
 
 /// The role is KeyDB's, and the policy Dragonfly's.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn active_replica_and_unknown_policy_are_told_once_for_each_client() {
+async fn active_replica_and_unknown_policy_are_logged_once_for_each_client() {
     if testkit::ran_in_own_process() {
         return;
     }
@@ -83,7 +83,7 @@ async fn active_replica_and_unknown_policy_are_told_once_for_each_client() {
 
 /// Without access to the channel, waiters poll, and one warning says so.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn missing_channel_is_told_once_for_each_client() {
+async fn missing_channel_is_logged_once_for_each_client() {
     if testkit::ran_in_own_process() {
         return;
     }
@@ -100,7 +100,7 @@ async fn missing_channel_is_told_once_for_each_client() {
 
 /// A release, even in the background, may be the first to detect the loss.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn release_that_finds_the_lock_gone_is_told() {
+async fn release_that_finds_the_lock_gone_is_logged() {
     if testkit::ran_in_own_process() {
         return;
     }
@@ -139,7 +139,7 @@ async fn expect_loss_told_at_release(lose_and_release: impl AsyncFn(&str)) {
 
 /// No call is left that could report the failed release.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn failed_release_of_a_dropped_guard_is_told() {
+async fn failed_release_of_a_dropped_guard_is_logged() {
     if testkit::ran_in_own_process() {
         return;
     }
@@ -172,7 +172,7 @@ async fn failed_release_of_a_dropped_guard_is_told() {
 }
 
 #[tokio::test]
-async fn release_that_the_store_refuses_is_told_with_its_words() {
+async fn refused_release_is_logged_with_the_error_of_the_store() {
     if testkit::ran_in_own_process() {
         return;
     }
@@ -192,7 +192,7 @@ async fn release_that_the_store_refuses_is_told_with_its_words() {
 
 /// The thread is blocked, so the driver cannot notice the expiry before the guard is dropped.
 #[tokio::test]
-async fn lock_that_ran_out_is_told_by_whoever_notices() {
+async fn expiry_is_logged_even_if_the_guard_notices_before_the_driver() {
     if testkit::ran_in_own_process() {
         return;
     }
@@ -212,7 +212,7 @@ async fn lock_that_ran_out_is_told_by_whoever_notices() {
 
 /// The driver of a store in memory ends in the turn that ends its last hold.
 #[tokio::test(start_paused = true)]
-async fn end_of_the_last_hold_is_told() {
+async fn end_of_the_last_hold_is_logged() {
     if testkit::ran_in_own_process() {
         return;
     }
@@ -229,7 +229,7 @@ async fn end_of_the_last_hold_is_told() {
 }
 
 #[tokio::test]
-async fn loss_that_detach_notices_before_the_watchdog_is_told() {
+async fn loss_that_detach_notices_before_the_watchdog_is_logged() {
     if testkit::ran_in_own_process() {
         return;
     }
@@ -247,7 +247,7 @@ async fn loss_that_detach_notices_before_the_watchdog_is_told() {
 
 #[test]
 #[cfg_attr(not(feature = "postgres"), ignore = "needs --features postgres")]
-fn schema_in_a_postgres_url_is_told_to_separate_no_locks() {
+fn schema_in_a_postgres_url_logs_that_it_separates_no_locks() {
     if testkit::ran_in_own_process() {
         return;
     }
@@ -273,7 +273,7 @@ fn schema_in_a_postgres_url_is_told_to_separate_no_locks() {
 }
 
 #[tokio::test]
-async fn retry_errors_without_a_wait_is_told_once_for_each_name() {
+async fn retry_errors_without_a_wait_is_logged_once_for_each_name() {
     if testkit::ran_in_own_process() {
         return;
     }
@@ -324,7 +324,7 @@ async fn keys_with_different_min_holds_get_one_warning() {
 }
 
 #[test]
-fn nodes_of_a_quorum_on_one_server_are_told_and_accepted() {
+fn nodes_of_a_quorum_on_one_server_are_logged_and_accepted() {
     if testkit::ran_in_own_process() {
         return;
     }

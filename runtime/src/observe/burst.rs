@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn first_messages_of_a_window_are_told_and_the_others_counted() {
+    fn first_messages_of_a_window_are_logged_and_the_others_counted() {
         let mut window = Window::NONE;
         let start = Timestamp::from_nanos(7);
 
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn rare_messages_are_all_told() {
+    fn rare_messages_are_all_logged() {
         let mut window = Window::NONE;
 
         for number in 1..100_u32 {

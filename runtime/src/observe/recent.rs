@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn single_try_is_no_time_out() {
+    fn failed_try_lock_does_not_count_as_a_timeout() {
         let recent = Recent::new(Clock::Boot);
         let mut settings = Settings::DEFAULT;
         settings.set_wait(Duration::ZERO);

@@ -518,7 +518,7 @@ mod tests {
     }
 
     #[test]
-    fn contender_asks_at_once_when_it_hears_that_the_lock_is_free() {
+    fn contender_asks_immediately_when_it_hears_that_the_lock_is_free() {
         let (now, lease) = (Timestamp::from_nanos(1), Duration::from_secs(10));
         let mut contender = Contender::new(lock(), now, Pace::new(lease));
         contender.step(now, Some(lease));

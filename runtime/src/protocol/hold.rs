@@ -396,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn store_in_doubt_is_asked_at_once_but_only_once() {
+    fn hold_in_doubt_is_renewed_immediately_but_only_once() {
         let mut hold = hold_from(at(0), None);
         hold.doubt(at(100));
         assert_eq!(hold.step(at(100)), HoldStep::Renew);

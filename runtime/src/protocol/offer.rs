@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn offer_never_stands_past_the_deadline() {
+    fn offer_ends_by_the_deadline_of_its_grant() {
         let granted = Granted::new(at(0), Duration::from_secs(1));
         let claim = Duration::from_secs(5);
         let lock = Lock::new("k".into(), "a".into());

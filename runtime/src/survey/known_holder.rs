@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn values_of_other_programs_are_told_from_locks() {
+    fn values_of_other_programs_are_distinguished_from_locks() {
         assert!(is_foreign("{\"user\":7}") && is_foreign("a:1"));
         assert!(!is_foreign("8743c9c0-0795-4907-87fd-6c719a6b4586:17"));
         assert!(!is_foreign("web:1/0123456789abcdef0123456789abcdef~2"));

@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_of_earlier_releases_and_other_values_tell_nothing() {
+    fn ids_of_earlier_releases_and_other_values_are_not_parsed_or_marked() {
         for owner in [
             // A random UUID, and the two halves of the release `f21f01e`.
             "web:1/d1f3456789ab4def8123456789abcdef",

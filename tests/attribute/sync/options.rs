@@ -20,7 +20,7 @@ fn probe(shop: &Shop, id: u64) -> Result<bool, LockError> {
 }
 
 #[test]
-fn the_key_is_held_while_the_body_runs_and_free_after() {
+fn the_key_is_held_while_the_locked_function_runs_and_free_after() {
     let shop = Shop::new();
 
     assert!(probe(&shop, 7).unwrap());
@@ -169,7 +169,7 @@ fn fails_closed(locks: &LockClient, name: String) -> Result<String, LockError> {
 }
 
 #[test]
-fn without_a_store_a_body_runs_only_where_its_site_says_so() {
+fn without_a_store_a_function_runs_unlocked_only_if_it_opts_in() {
     let nowhere = client_without_server();
 
     assert!(!fails_open(&nowhere).unwrap());

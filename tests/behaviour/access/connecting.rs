@@ -41,7 +41,7 @@ async fn connect_goes_on_trying_until_the_way_to_redis_opens() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn connect_fails_at_once_where_trying_on_is_in_vain() {
+async fn connect_fails_immediately_on_a_permanent_error() {
     let server = RedisServer::with_arguments(&["--requirepass", "secret"]);
     for url in [
         server.url().replace("//", "//:wrong@"),
@@ -57,7 +57,7 @@ async fn connect_fails_at_once_where_trying_on_is_in_vain() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn single_try_succeeds_on_a_connection_that_a_firewall_forgot() {
+async fn try_lock_succeeds_on_a_connection_that_a_firewall_forgot() {
     let server = RedisServer::start();
     let proxy = Proxy::start(server.address());
     let locks = patient(proxy.url()).response_timeout(SLACK).wait(LONG).connect().await.unwrap();
@@ -143,7 +143,7 @@ async fn server_that_speaks_resp2_only_serves_locks_by_timer() {
 
 /// The fallback to RESP2 happens within the first try.
 #[tokio::test]
-async fn first_single_try_succeeds_on_a_server_that_speaks_resp2_only() {
+async fn first_try_lock_succeeds_on_a_server_that_speaks_resp2_only() {
     let server = RedisServer::with_arguments(&["--rename-command", "HELLO", ""]);
     let locks = patient(server.url()).build().unwrap();
 
@@ -209,7 +209,7 @@ async fn each_connection_signs_in_by_the_credentials_of_the_moment() {
 
 /// Simulates a failover, which the driver cannot notice while it has no connection.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn holder_that_never_renewed_learns_at_once_that_another_one_has_its_lock() {
+async fn holder_that_never_renewed_learns_of_another_holder_immediately() {
     let server = RedisServer::start();
     let locks = patient(server.url()).connect().await.unwrap();
     let key = unique_key("failover");

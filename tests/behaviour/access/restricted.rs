@@ -75,7 +75,7 @@ async fn sign_up(server: &RedisServer, rights: &[&str]) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_optional_right_may_be_missing() {
+async fn each_optional_permission_may_be_missing() {
     let server = RedisServer::start();
     let all = documented(include_str!("../../../runtime/docs/redis.md"));
     for missing in [
@@ -97,7 +97,7 @@ async fn each_optional_right_may_be_missing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn missing_right_is_named_before_any_body_runs() {
+async fn missing_permission_is_named_before_any_locked_function_runs() {
     let server = RedisServer::start();
     let all = documented(include_str!("../../../runtime/docs/redis.md"));
     for missing in [

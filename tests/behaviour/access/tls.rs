@@ -276,7 +276,7 @@ async fn certificate_of_version_1_serves_a_client_and_is_explained_for_a_server(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn server_that_cannot_be_trusted_is_told_with_the_remedy() {
+async fn untrusted_server_is_refused_with_the_remedy() {
     let (authority, other) = (Authority::new("ours"), Authority::new("theirs"));
     let server = TlsServer::start(&authority, &authority.issue(&["127.0.0.1"]), "no");
     let by_name = server.url().replace("127.0.0.1", "localhost");

@@ -216,7 +216,7 @@ async fn leader_whose_work_fails_makes_room_for_another() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn tasks_of_failed_work_are_told_to_stop_and_then_a_standby_leads() {
+async fn tasks_of_failed_work_are_asked_to_stop_and_then_a_standby_leads() {
     for panics in [false, true] {
         let (_, [a, b]) = instances(["a", "b"]);
         let (tell, mut told) = mpsc::unbounded_channel();
@@ -249,7 +249,7 @@ async fn tasks_of_failed_work_are_told_to_stop_and_then_a_standby_leads() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn tasks_are_not_told_to_stop_after_a_success_or_under_another_lock() {
+async fn tasks_are_not_asked_to_stop_after_a_success_or_under_another_lock() {
     for outcome in [Ok(()), Err("no database")] {
         let (_, [locks]) = instances(["a"]);
         let (tell, mut told) = mpsc::unbounded_channel();
@@ -276,7 +276,7 @@ async fn tasks_are_not_told_to_stop_after_a_success_or_under_another_lock() {
 
 /// `extend` finds the loss, so the work returns in the very poll in which the lock ends.
 #[tokio::test(start_paused = true)]
-async fn work_that_returns_because_of_a_loss_stands_again() {
+async fn leader_whose_work_returns_because_of_a_loss_campaigns_again() {
     let (store, [locks]) = instances(["a"]);
     let candidate = Candidate::start(&locks, "leader", |term| async move {
         while term.extend(LONG).await.is_ok() {
@@ -309,7 +309,7 @@ async fn work_that_does_not_listen_is_dropped_at_the_deadline() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn standby_ends_at_once_at_shutdown_and_a_later_one_never_begins() {
+async fn standby_ends_immediately_at_shutdown_and_a_later_one_never_begins() {
     let (_, [a, b]) = instances(["a", "b"]);
     Candidate::steady(&a, "leader").leads(None).await;
     let standby = Candidate::steady(&b, "leader");
@@ -344,7 +344,7 @@ async fn drain_ends_a_standby_and_leaves_a_leader_its_term_until_the_shutdown() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn leader_that_loses_its_term_in_a_drain_does_not_stand_again() {
+async fn leader_that_loses_its_term_in_a_drain_does_not_campaign_again() {
     let (store, [locks]) = instances(["a"]);
     let candidate = Candidate::steady(&locks, "leader");
     candidate.leads(None).await;
@@ -403,7 +403,7 @@ async fn mistakes_end_the_leader_with_their_error() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn any_body_can_learn_of_a_shutdown() {
+async fn any_locked_function_can_learn_of_a_shutdown() {
     let locks = LockClient::in_memory();
     let body = locks.on("long").run(|held| async move { held.stopping().await });
     let shutdown = async {

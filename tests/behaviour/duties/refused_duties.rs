@@ -37,7 +37,7 @@ async fn claim_fails(locks: &LockClient) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn job_outlasts_a_wrong_password_and_a_missing_right() {
+async fn job_outlasts_a_wrong_password_and_a_missing_permission() {
     for [fault, remedy] in FAULTS {
         let (server, locks) = accepted_client().await;
         change(&server, fault);
@@ -95,7 +95,7 @@ async fn single_tick_is_retried_through_refusals_within_its_lateness() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn standby_outlasts_a_wrong_password_and_a_missing_right() {
+async fn standby_outlasts_a_wrong_password_and_a_missing_permission() {
     for [fault, remedy] in FAULTS {
         let (server, locks) = accepted_client().await;
         server.run::<()>(&["SET", "leader", "another instance", "EX", "3600"]);

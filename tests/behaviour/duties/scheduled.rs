@@ -211,7 +211,7 @@ async fn clocks_may_differ_by_five_minutes() {
 
 /// The limit that the guide names.
 #[tokio::test(start_paused = true)]
-async fn clocks_that_differ_by_more_run_ticks_twice_but_never_at_once() {
+async fn excessive_clock_skew_runs_ticks_twice_but_never_concurrently() {
     let fleet = Fleet::new();
     fleet.start("a", 0, seconds(1), |job| job);
     fleet.start("b", 400, seconds(1), |job| job);
@@ -671,7 +671,7 @@ async fn tick_runs_though_the_first_claims_split_a_quorum() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn mistakes_are_told_before_the_first_tick() {
+async fn invalid_settings_fail_before_the_first_tick() {
     let locks = LockClient::builder().url("memory:").max_key_bytes(20).build().unwrap();
     let job = |key| locks.job(LockKey::literal(key));
     let daily = |key| job(key).every(seconds(86_400));

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use crate::common::{LONG, LockText, SOON, WOKEN, bound, connected, literal, ms, slack, unpolled};
 
 on_every_store! {
-    acquired_lock_stands_in_the_store_under_its_owner,
+    acquired_lock_is_stored_under_its_owner,
     released_lock_is_free,
     timeouts_may_be_endless,
     held_lock_is_none_to_a_try_of_any_client,
@@ -21,10 +21,10 @@ on_every_store! {
     text_without_a_ttl_is_a_foreign_value_and_stays: foreign,
     other_type_is_a_foreign_value_and_stays: foreign,
     text_with_a_ttl_is_a_holder_that_is_waited_for: leases,
-    foreign_value_that_turns_up_while_waiting_is_told: leases foreign,
+    foreign_value_that_appears_during_a_wait_fails_the_call: leases foreign,
 }
 
-async fn acquired_lock_stands_in_the_store_under_its_owner(store: Store) {
+async fn acquired_lock_is_stored_under_its_owner(store: Store) {
     let (key, client) = (unique_key("owner"), store.client());
 
     let guard = client.on(&key).acquire().await.unwrap();
@@ -214,7 +214,7 @@ async fn text_with_a_ttl_is_a_holder_that_is_waited_for(store: Store) {
     assert_eq!(store.owner_of(&key).await.as_deref(), Some(guard.owner()));
 }
 
-async fn foreign_value_that_turns_up_while_waiting_is_told(store: Store) {
+async fn foreign_value_that_appears_during_a_wait_fails_the_call(store: Store) {
     let (key, client) = (unique_key("foreign-late"), connected(&store).await);
     store.put_foreign(&key, "other program", Some(ms(2_000))).await;
     let waiter = tokio::spawn(client.on(&key).wait(LONG).acquire());

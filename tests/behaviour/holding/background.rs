@@ -18,10 +18,10 @@ fn in_background(client: &LockClient, key: &str) -> LockRequest {
 
 on_every_store! {
     lock_is_released_soon_after_the_call,
-    next_call_of_the_process_has_it_at_once,
+    next_call_of_the_process_gets_the_lock_immediately,
     next_caller_with_a_shorter_lease_has_it_for_that_long: leases,
     next_caller_gets_a_fencing_token_of_its_own,
-    last_handle_may_go_right_after_the_call,
+    lock_is_released_though_the_lock_client_is_dropped_after_the_call,
     other_client_gets_it_by_the_release,
     callers_exclude_each_other,
     locals_are_dropped_before_the_release,
@@ -39,7 +39,7 @@ async fn lock_is_released_soon_after_the_call(store: Store) {
     freed(&store, &key).await;
 }
 
-async fn next_call_of_the_process_has_it_at_once(store: Store) {
+async fn next_call_of_the_process_gets_the_lock_immediately(store: Store) {
     let (key, client) = (unique_key("background-next"), store.client());
     for round in 0..200 {
         // One try each.
@@ -80,7 +80,7 @@ async fn next_caller_gets_a_fencing_token_of_its_own(store: Store) {
     freed(&store, &key).await;
 }
 
-async fn last_handle_may_go_right_after_the_call(store: Store) {
+async fn lock_is_released_though_the_lock_client_is_dropped_after_the_call(store: Store) {
     let (key, client) = (unique_key("background-last"), store.client());
     in_background(&client, &key).run(|_| async {}).await.unwrap();
 

@@ -82,7 +82,7 @@ fn runtime() -> Runtime {
 }
 
 #[tokio::test(start_paused = true)]
-async fn body_that_has_begun_ends_under_its_lock() {
+async fn locked_function_that_has_begun_ends_under_its_lock() {
     let shop = Shop::new();
 
     give_up(finish(shop.sale(shop.lock("stock")))).await;
@@ -169,7 +169,7 @@ async fn outer_finish_sees_what_began_under_an_inner_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn loss_max_hold_and_shutdown_end_a_moved_body() {
+async fn loss_max_hold_and_shutdown_end_a_moved_locked_function() {
     for end in ["loss", "max_hold", "shutdown"] {
         for is_around in [false, true] {
             let shop = Shop::new();

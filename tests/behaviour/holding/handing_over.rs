@@ -27,7 +27,7 @@ on_every_store! {
     attach_on_a_client_that_was_shut_down_leaves_the_lock_detached: admin detach,
     attach_that_is_dropped_at_any_moment_leaves_the_lock_detached: admin detach,
     attached_lock_has_the_lease_of_its_client: admin detach,
-    shared_guard_is_not_put_back_into_an_exclusive_lock: admin groups,
+    read_guard_is_not_put_back_into_an_exclusive_lock: admin groups,
     guard_that_others_are_inside_of_is_not_detached: admin,
     place_among_several_holders_is_handed_over: admin groups,
     token_is_higher_after_the_lock_was_handed_over: admin detach,
@@ -239,7 +239,7 @@ async fn detach_that_arrives_after_max_hold_names_max_hold() {
     assert_eq!(error.kind(), LockErrorKind::HoldLimit, "{error}");
 }
 
-async fn shared_guard_is_not_put_back_into_an_exclusive_lock(store: Store) {
+async fn read_guard_is_not_put_back_into_an_exclusive_lock(store: Store) {
     let (key, client) = (unique_key("kind"), store.client());
     let detached = client.on(&key).acquire().await.unwrap().detach(LONG).await.unwrap();
     client.attach(&detached).await.unwrap().release().await.unwrap();

@@ -15,24 +15,24 @@ use crate::common::{
 };
 
 on_every_store! {
-    body_is_dropped_when_another_owner_has_the_key: leases,
-    body_is_dropped_when_the_key_is_gone,
+    locked_function_is_dropped_when_another_owner_has_the_key: leases,
+    locked_function_is_dropped_when_the_key_is_gone,
     lost_lock_does_not_touch_the_next_holder,
     lost_lock_never_becomes_valid_again: leases,
-    body_that_only_wants_the_signal_runs_on,
-    strict_tells_that_the_body_was_perhaps_not_alone: leases unwatched,
+    locked_function_keeps_running_with_on_lost_signal,
+    strict_call_fails_if_another_holder_may_have_run: leases unwatched,
     guard_learns_of_the_loss,
     scope_of_a_guard_is_dropped_at_the_loss,
     lost_hold_that_is_still_in_hand_is_not_in_the_way_of_others,
     loss_that_extend_finds_frees_the_key_for_its_own_process,
     strict_reports_the_loss_of_any_one_of_several_keys: unwatched,
-    body_is_cancelled_at_max_hold,
+    locked_function_is_cancelled_at_max_hold,
     guard_is_lost_at_max_hold_and_the_key_runs_out: leases short,
     guard_that_outstays_its_max_hold_keeps_nobody_out,
-    max_hold_is_no_limit_to_a_shorter_body,
+    max_hold_does_not_affect_a_shorter_call,
     nested_call_is_cancelled_at_its_own_max_hold,
     nested_guard_is_lost_at_its_own_max_hold,
-    long_body_keeps_the_lock,
+    long_locked_function_keeps_the_lock,
 }
 
 const LEASE: Duration = ms(3_000);
@@ -49,7 +49,7 @@ fn assert_found_at_a_renewal(error: &LockError) {
     assert!(error.to_string().contains("is gone, or has another holder"), "{error}");
 }
 
-async fn body_is_dropped_when_another_owner_has_the_key(store: Store) {
+async fn locked_function_is_dropped_when_another_owner_has_the_key(store: Store) {
     let (key, client, inside) = (unique_key("overwritten"), store.client(), Inside::default());
     let visit = inside.enter();
     let call = begun(client.on(&key).lease(LEASE), move |held| async move {
@@ -68,7 +68,7 @@ async fn body_is_dropped_when_another_owner_has_the_key(store: Store) {
     assert_eq!(store.owner_of(&key).await.as_deref(), Some("intruder"), "left alone");
 }
 
-async fn body_is_dropped_when_the_key_is_gone(store: Store) {
+async fn locked_function_is_dropped_when_the_key_is_gone(store: Store) {
     let (key, client) = (unique_key("deleted"), store.client());
     let call = begun(client.on(&key).lease(LEASE), never_ends).await;
 
@@ -108,7 +108,7 @@ async fn lost_lock_never_becomes_valid_again(store: Store) {
     assert!(left.is_none_or(|left| left <= ttl - slept), "not renewed either: {left:?}");
 }
 
-async fn body_that_only_wants_the_signal_runs_on(store: Store) {
+async fn locked_function_keeps_running_with_on_lost_signal(store: Store) {
     let (key, client) = (unique_key("signal"), store.client());
     let call = client.on(&key).lease(LEASE).on_lost(OnLost::Signal).run(|held| async {
         let held = held;
@@ -123,7 +123,7 @@ async fn body_that_only_wants_the_signal_runs_on(store: Store) {
     assert_eq!(call.await.unwrap(), LOST, "the value is not thrown away");
 }
 
-async fn strict_tells_that_the_body_was_perhaps_not_alone(store: Store) {
+async fn strict_call_fails_if_another_holder_may_have_run(store: Store) {
     let (key, client) = (unique_key("strict"), store.client());
     let kind = LockErrorKind::Lost { completed: true };
     let body = async || store.put_foreign(&key, "intruder", Some(ms(50))).await;
@@ -218,7 +218,7 @@ async fn strict_reports_the_loss_of_any_one_of_several_keys(store: Store) {
     }
 }
 
-async fn body_is_cancelled_at_max_hold(store: Store) {
+async fn locked_function_is_cancelled_at_max_hold(store: Store) {
     let (key, client, inside) = (unique_key("max-hold"), store.client(), Inside::default());
     let (start, cap) = (Instant::now(), PAST_ONE_LEASE);
     let call = client.on(&key).lease(RENEWED).max_hold(cap).run(|held| {
@@ -272,7 +272,7 @@ async fn guard_that_outstays_its_max_hold_keeps_nobody_out(store: Store) {
     assert_eq!(store.owner_of(&key).await.as_deref(), Some(next.owner()));
 }
 
-async fn max_hold_is_no_limit_to_a_shorter_body(store: Store) {
+async fn max_hold_does_not_affect_a_shorter_call(store: Store) {
     let (key, client) = (unique_key("max-hold-short"), store.client());
 
     let call = client.on(&key).lease(RENEWED).max_hold(ms(60_000)).strict().run(|_| async {
@@ -318,7 +318,7 @@ async fn nested_guard_is_lost_at_its_own_max_hold(store: Store) {
     outer.await.unwrap();
 }
 
-async fn long_body_keeps_the_lock(store: Store) {
+async fn long_locked_function_keeps_the_lock(store: Store) {
     let (key, client, other) = (unique_key("long"), store.client(), store.client());
     let call = client.on(&key).lease(RENEWED).strict().run(|held| async {
         let held = held;
@@ -369,7 +369,7 @@ async fn function_whose_lock_ends_in_its_first_poll_is_cancelled() {
 
 /// Uses real time, because the thread is blocked. That also keeps the lock from being renewed.
 #[tokio::test]
-async fn body_does_not_begin_if_it_took_too_long_to_make() {
+async fn locked_function_does_not_begin_if_creating_its_future_outlasts_the_lease() {
     let (client, inside) = (LockClient::in_memory(), Inside::default());
     let request = client.lock(LockKey::literal("slow")).lease(ms(200));
     let call = request.run(|held| {

@@ -14,9 +14,9 @@ use tokio::time::{Instant, sleep};
 use crate::common::{LONG, LockText, bound, connected, freed_within, ms, queued, slack};
 
 on_every_store! {
-    key_stays_for_its_minimum_however_the_body_ends: min_hold,
+    key_stays_for_min_hold_however_the_locked_function_ends: min_hold,
     key_stays_when_its_client_is_shut_down: min_hold,
-    body_that_takes_longer_frees_the_lock_when_it_ends: min_hold,
+    call_that_outlasts_min_hold_releases_when_it_ends: min_hold,
     call_tries_once_unless_it_sets_a_wait_of_its_own: min_hold,
     lock_is_passed_on_at_its_time: min_hold,
     releases_in_the_background_leave_the_key: min_hold,
@@ -30,7 +30,7 @@ fn once_a_tick() -> LockOptions {
     LockOptions::new().min_hold(MINIMUM)
 }
 
-async fn key_stays_for_its_minimum_however_the_body_ends(store: Store) {
+async fn key_stays_for_min_hold_however_the_locked_function_ends(store: Store) {
     let (client, other) = (connected(&store).await, connected(&store).await);
     for end in ["returns", "is dropped", "panics"] {
         let (key, start) = (unique_key("stays"), Instant::now());
@@ -76,7 +76,7 @@ async fn key_stays_when_its_client_is_shut_down(store: Store) {
     assert!(start.elapsed() >= MINIMUM, "after {:?}", start.elapsed());
 }
 
-async fn body_that_takes_longer_frees_the_lock_when_it_ends(store: Store) {
+async fn call_that_outlasts_min_hold_releases_when_it_ends(store: Store) {
     let (key, client) = (unique_key("longer"), store.client());
     let request = client.on(&key).options(LockOptions::new().min_hold(ms(1_500))).lease(ms(3_000));
     let body = request.run(|held| async move {

@@ -11,7 +11,7 @@ use crate::common::{LONG, LockText, RENEWED, SOON, freed, literal, ms};
 
 on_every_store! {
     nested_call_keeps_the_key_for_its_minimum: min_hold,
-    nested_minimum_is_in_the_store_while_the_body_runs: min_hold leases,
+    nested_min_hold_is_stored_while_the_locked_function_runs: min_hold leases,
 }
 
 /// Outlasts the test.
@@ -27,7 +27,7 @@ async fn nested_call_keeps_the_key_for_its_minimum(store: Store) {
 }
 
 /// So it also holds if the process is killed.
-async fn nested_minimum_is_in_the_store_while_the_body_runs(store: Store) {
+async fn nested_min_hold_is_stored_while_the_locked_function_runs(store: Store) {
     let (key, client) = (unique_key("killed"), store.client());
     let lasts = async || store.remaining(&key).await.unwrap() > HOUR / 2;
 
@@ -85,7 +85,7 @@ async fn nested_call_that_lacks_another_key_keeps_none() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nested_call_that_loses_a_key_before_its_body_keeps_none() {
+async fn nested_call_that_loses_a_key_before_its_locked_function_keeps_none() {
     let store = Store::memory();
     let client = store.client();
     store.put_foreign("c", "other program", Some(4 * RENEWED)).await;

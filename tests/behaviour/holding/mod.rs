@@ -10,7 +10,7 @@ mod late_start;
 mod loss;
 mod min_hold;
 mod min_hold_added;
-mod no_body_without_lock;
+mod never_without_lock;
 mod reentrancy;
 mod release;
 mod scopes;

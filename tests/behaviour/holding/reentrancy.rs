@@ -33,7 +33,7 @@ use tokio::time::Instant;
 use crate::common::{ANSWERED, Inside, LONG, LockText, RENEWED, SOON, connected, freed, ms, slack};
 
 on_every_store! {
-    nested_call_enters_at_once,
+    nested_call_enters_immediately,
     recursion_releases_once,
     branches_with_nothing_held_outside_exclude_each_other,
     fifty_futures_of_one_task_are_inside_one_after_the_other,
@@ -59,10 +59,10 @@ on_basic_stores! {
     nested_call_in_select_enters,
     instrumented_task_keeps_the_lock_before_its_first_poll,
     instrumented_task_that_starts_too_late_does_not_run,
-    guard_held_by_hand_is_in_scope_only_where_it_says_so,
-    not_reentrant_call_is_refused_at_once,
-    blocking_work_beside_the_body_does_not_inherit,
-    local_tasks_inherit_only_from_the_body_that_drives_them,
+    guard_is_reentered_only_inside_its_scope,
+    not_reentrant_call_is_refused_immediately,
+    blocking_work_on_another_thread_does_not_inherit_the_lock,
+    local_tasks_inherit_only_from_the_locked_function_that_drives_them,
 }
 
 /// Asserts that the call timed out and reported a likely self-deadlock.
@@ -72,7 +72,7 @@ fn kept_out<T: std::fmt::Debug>(outcome: Result<T, LockError>) {
     assert!(error.to_string().contains("likely self-deadlock"), "{error}");
 }
 
-async fn nested_call_enters_at_once(store: Store) {
+async fn nested_call_enters_immediately(store: Store) {
     let (key, client) = (unique_key("nested"), store.client());
     let outer = client.on(&key).run(|outer| async {
         let outer = outer;
@@ -377,7 +377,7 @@ async fn instrumented_task_that_starts_too_late_does_not_run(store: Store) {
     assert_eq!(store.owner_of(&key).await, None, "being able to look must not keep it");
 }
 
-async fn guard_held_by_hand_is_in_scope_only_where_it_says_so(store: Store) {
+async fn guard_is_reentered_only_inside_its_scope(store: Store) {
     let (key, client) = (unique_key("by-hand"), store.client());
     let guard = client.on(&key).acquire().await.unwrap();
 
@@ -390,7 +390,7 @@ async fn guard_held_by_hand_is_in_scope_only_where_it_says_so(store: Store) {
     kept_out(client.on(&key).wait(ms(20)).acquire().await);
 }
 
-async fn not_reentrant_call_is_refused_at_once(store: Store) {
+async fn not_reentrant_call_is_refused_immediately(store: Store) {
     let (key, client) = (unique_key("not-reentrant"), store.client());
     let outer = client.on(&key).run(|_| async {
         let start = Instant::now();
@@ -480,7 +480,7 @@ async fn next_call_of_the_same_task_is_a_new_hold(store: Store) {
     assert_ne!(first, second);
 }
 
-async fn blocking_work_beside_the_body_does_not_inherit(store: Store) {
+async fn blocking_work_on_another_thread_does_not_inherit_the_lock(store: Store) {
     let (key, client) = (unique_key("blocking"), store.client());
     let request = client.on(&key).wait(ms(50));
     let run = client.on(&key).run(|_| async {
@@ -498,7 +498,7 @@ async fn blocking_work_beside_the_body_does_not_inherit(store: Store) {
     kept_out(run.await.unwrap());
 }
 
-async fn local_tasks_inherit_only_from_the_body_that_drives_them(store: Store) {
+async fn local_tasks_inherit_only_from_the_locked_function_that_drives_them(store: Store) {
     let (key, client) = (unique_key("local"), store.client());
     let client = Arc::new(client);
     let around = tokio::task::LocalSet::new();

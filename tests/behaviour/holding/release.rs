@@ -15,11 +15,11 @@ use crate::common::{LONG, LockText, SOON, StandsNow, freed, ms, never_ends};
 on_every_store! {
     value_error_and_return_release,
     panic_releases,
-    dropped_body_releases_in_the_background,
+    dropped_locked_function_releases_in_the_background,
     dropped_guard_releases_in_the_background,
-    body_dropped_at_any_await_leaves_nothing,
-    body_is_dropped_before_its_lock_is_released,
-    released_lock_tells_so_to_whoever_still_looks,
+    locked_function_dropped_at_any_await_leaves_nothing,
+    locked_function_is_dropped_before_its_lock_is_released,
+    held_lock_that_is_kept_after_the_release_reports_a_loss,
     guards_of_one_hold_release_with_the_last_one,
     release_of_a_lapsed_lock_is_no_error_unless_strict: unwatched,
     transaction_inside_the_lock_loses_no_update,
@@ -57,7 +57,7 @@ async fn panic_releases(store: Store) {
     client.on(&key).run(|_| async {}).await.unwrap();
 }
 
-async fn dropped_body_releases_in_the_background(store: Store) {
+async fn dropped_locked_function_releases_in_the_background(store: Store) {
     let (key, client) = (unique_key("dropped-body"), store.client());
     let call = tokio::spawn(client.on(&key).run(|_| std::future::pending::<()>()));
     eventually("it is held", SOON, async || store.owner_of(&key).await.is_some()).await;
@@ -75,7 +75,7 @@ async fn dropped_guard_releases_in_the_background(store: Store) {
     freed(&store, &key).await;
 }
 
-async fn body_dropped_at_any_await_leaves_nothing(store: Store) {
+async fn locked_function_dropped_at_any_await_leaves_nothing(store: Store) {
     let (key, client) = (unique_key("any-await"), store.client());
     let rounds = 500;
     for round in 0..rounds {
@@ -134,7 +134,7 @@ async fn body(look: LastLook<'_>, exit: &'static str) {
     }
 }
 
-async fn body_is_dropped_before_its_lock_is_released(store: Store) {
+async fn locked_function_is_dropped_before_its_lock_is_released(store: Store) {
     let (key, client) = (unique_key("order"), store.client());
     let (stands, seen) = (StandsNow::of(&store, &key), std::sync::Mutex::new(Vec::new()));
     let lease = ms(4_000);
@@ -169,7 +169,7 @@ async fn body_is_dropped_before_its_lock_is_released(store: Store) {
     assert_eq!(*seen.lock().unwrap(), [true; 4]);
 }
 
-async fn released_lock_tells_so_to_whoever_still_looks(store: Store) {
+async fn held_lock_that_is_kept_after_the_release_reports_a_loss(store: Store) {
     let (key, client) = (unique_key("look"), store.client());
     let guard = client.on(&key).acquire().await.unwrap();
     let held = (*guard).clone();

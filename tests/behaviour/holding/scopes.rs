@@ -134,7 +134,7 @@ impl Drop for CleanUp {
 }
 
 #[tokio::test(start_paused = true)]
-async fn cancelled_body_is_dropped_in_the_scope_of_its_last_poll() {
+async fn cancelled_locked_function_is_dropped_in_the_scope_of_its_last_poll() {
     let (client, (tell, entered)) = (Store::memory().client(), mpsc::channel());
     let body = || CleanUp(client.clone(), tell.clone()).keep();
 

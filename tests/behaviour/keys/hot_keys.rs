@@ -70,7 +70,7 @@ impl Shop {
 }
 
 #[tokio::test(start_paused = true)]
-async fn hot_item_blocks_no_other_and_carts_are_served() {
+async fn hot_key_blocks_no_other_key_and_calls_with_several_keys_are_served() {
     let mut shop = Shop::open(&Store::memory(), &[("item:8", 200)], &["item:1", "item:8"]).await;
 
     let (sold, carts) = shop.sales().await;
@@ -79,7 +79,7 @@ async fn hot_item_blocks_no_other_and_carts_are_served() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn large_carts_of_busy_items_are_served() {
+async fn calls_with_many_busy_keys_are_served() {
     let store = Store::memory();
     let instances = [store.client(), store.client()];
     let items: Vec<_> = (0..10).map(|number| literal(&format!("item:{number}"))).collect();
@@ -101,7 +101,7 @@ async fn large_carts_of_busy_items_are_served() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn cart_of_two_hot_items_is_served() {
+async fn call_with_two_hot_keys_is_served() {
     let hot = [("item:8", 50), ("item:9", 50)];
     let mut shop = Shop::open(&Store::memory(), &hot, &["item:8", "item:9"]).await;
 

@@ -2,5 +2,5 @@
 
 mod hot_keys;
 mod key;
-mod large_carts;
+mod many_keys;
 mod several_keys;

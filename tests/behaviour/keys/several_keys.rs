@@ -19,7 +19,7 @@ on_every_store! {
     one_wait_bounds_them_all: leases,
     trying_is_none_if_one_is_held,
     nested_call_on_one_of_them_enters,
-    losing_one_of_them_stops_the_body,
+    losing_one_key_cancels_the_locked_function,
     earlier_key_is_free_while_the_call_waits_for_a_hot_one,
     later_key_is_free_while_the_call_waits_for_a_busy_one,
 }
@@ -147,7 +147,7 @@ async fn nested_call_on_one_of_them_enters(store: Store) {
     assert!(call.await.unwrap());
 }
 
-async fn losing_one_of_them_stops_the_body(store: Store) {
+async fn losing_one_key_cancels_the_locked_function(store: Store) {
     let ((a, b), client) = (keys(), store.client());
     let lease = ms(6_000);
     let call = on_all(&client, &[&a, &b]).lease(lease).run(|held| async {

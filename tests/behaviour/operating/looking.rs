@@ -165,7 +165,7 @@ async fn lost_lock_is_not_held(store: Store) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn shared_lock_is_held_with_others() {
+async fn read_lock_is_reported_by_holds_shared_and_not_by_holds() {
     let client = distlock::LockClient::in_memory();
     let key = literal("report");
     let inside = client.lock(&key).options(SHARED).run(async |_| {

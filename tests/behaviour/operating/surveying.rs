@@ -17,7 +17,7 @@ const HALF_AN_HOUR: Duration = Duration::from_secs(30 * 60);
 
 on_every_store! {
     lock_whose_work_is_done_is_resting: admin min_hold,
-    holders_of_a_shared_lock_rest_one_by_one: admin groups min_hold,
+    holders_of_a_read_lock_rest_one_by_one: admin groups min_hold,
     lock_on_its_way_to_another_process_is_detached: admin detach,
 }
 
@@ -169,7 +169,7 @@ async fn read_only_client_looks_and_changes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn times_stand_still_while_the_store_is_away() {
+async fn displayed_times_stop_while_the_store_is_unavailable() {
     let server = RedisServer::start();
     let _guard = connected(&server.url(), "holder").await.on("a").acquire().await.unwrap();
     let monitor = connected(&server.url(), "viewer").await.survey("").follow();
@@ -246,7 +246,7 @@ async fn lock_whose_work_is_done_is_resting(store: Store) {
     assert_eq!(diagnose(&client, &key).await.state, LockState::Resting);
 }
 
-async fn holders_of_a_shared_lock_rest_one_by_one(store: Store) {
+async fn holders_of_a_read_lock_rest_one_by_one(store: Store) {
     let (key, client) = (unique_key("some_rest"), store.client());
     let options = LockOptions::new().max_holders(3).min_hold(HALF_AN_HOUR);
     let done = client.on(&key).options(options.clone()).acquire().await.unwrap();

@@ -20,7 +20,7 @@ on_every_store_without_a_runtime! {
     a_nested_call_enters,
     a_panic_releases,
     a_wait_ends_in_time,
-    max_hold_ends_renewal_but_not_the_body: short,
+    max_hold_ends_renewal_but_not_the_locked_function: short,
     several_keys_are_held_together,
     threads_of_several_instances_exclude_each_other,
     tokens_are_to_be_had,
@@ -150,7 +150,7 @@ fn panic_reaches_the_caller_only_after_the_release() {
     }
 }
 
-fn max_hold_ends_renewal_but_not_the_body(store: &Store) {
+fn max_hold_ends_renewal_but_not_the_locked_function(store: &Store) {
     let (locks, name) = (client(store), unique_key("blocking"));
     // The lock must be renewed once to reach its limit, and two seconds are left for that.
     let (lease, limit) = (Duration::from_secs(3), Duration::from_millis(3_500));

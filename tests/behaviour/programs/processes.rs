@@ -316,7 +316,7 @@ async fn killed_holder_costs_its_lease() {
 
 /// Dead waiters cost one short claim together, not one each.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn killed_waiters_are_passed_over() {
+async fn killed_waiters_are_skipped() {
     let (server, witness, key) = (RedisServer::start(), Witness::start(), unique_key("waiters"));
     // The releasing client's `claim_lease` sets how long a grant may stay unconfirmed.
     let claim = ms(1_500);
@@ -344,7 +344,7 @@ async fn killed_waiters_are_passed_over() {
 
 /// Processes with short waits and long leases come and go, then all of them are killed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn many_waiters_that_came_and_went_leave_nothing_to_outwait() {
+async fn waiters_that_are_gone_do_not_delay_the_next_caller() {
     let (server, witness, key) = (RedisServer::start(), Witness::start(), unique_key("drift"));
     let play = Play {
         rounds: 0,
@@ -371,7 +371,7 @@ async fn many_waiters_that_came_and_went_leave_nothing_to_outwait() {
 
 /// The first waiter is frozen: its grant lapses, and it keeps waiting after it resumes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn frozen_waiter_is_passed_over_and_served_later() {
+async fn frozen_waiter_is_skipped_and_served_later() {
     let (server, witness, key) =
         (RedisServer::start(), Witness::start(), unique_key("frozen-head"));
     let guard = client(&server).on(&key).acquire().await.unwrap();
@@ -401,7 +401,7 @@ async fn frozen_waiter_is_passed_over_and_served_later() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bodies_never_overlap_while_processes_freeze_and_die() {
+async fn critical_sections_never_overlap_while_processes_freeze_and_die() {
     let server = RedisServer::start();
     freeze_and_kill_processes(&server.url());
 }
@@ -440,7 +440,7 @@ pub(crate) fn freeze_and_kill_processes(url: &str) {
 /// 30 keys are freed at once when their process shuts down gracefully, and expire when it is
 /// killed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn shut_down_frees_at_once_and_a_kill_by_the_lease() {
+async fn locks_are_released_at_shutdown_and_expire_after_a_kill() {
     let (server, witness) = (RedisServer::start(), Witness::start());
     for in_order in [true, false] {
         // A graceful shutdown takes far less than this lease, however busy the machine is.

@@ -79,19 +79,19 @@ fn time_out(runtime: &Runtime, client: &LockClient, keys: &[String]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn locks_on_a_server_are_free_at_once() {
+async fn locks_on_a_server_are_free_immediately() {
     let server = RedisServer::start();
     all_ways(&server.url(), &[&server]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn locks_in_a_cluster_are_free_at_once() {
+async fn locks_in_a_cluster_are_free_immediately() {
     let cluster = tokio::task::block_in_place(Cluster::start);
     all_ways(&cluster.url(), &cluster.primaries().iter().collect::<Vec<_>>()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn locks_on_a_quorum_are_free_at_once() {
+async fn locks_on_a_quorum_are_free_immediately() {
     let nodes: Vec<_> = (0..3).map(|_| RedisServer::start()).collect();
     let hosts: Vec<_> = nodes.iter().map(|node| node.address().to_string()).collect();
     all_ways(&format!("redlock://{}/", hosts.join(",")), &nodes.iter().collect::<Vec<_>>()).await;
@@ -128,7 +128,7 @@ fn forking_child() {
 /// The client's thread stays behind in the old process.
 #[cfg(unix)]
 #[test]
-fn blocking_call_after_a_fork_is_told_why_it_cannot_work() {
+fn blocking_call_after_a_fork_fails_with_the_reason() {
     let server = RedisServer::start();
     let orders = [("url", server.url()), ("key", unique_key("fork"))];
     assert!(Process::start("programs::program_end::forking_child", &orders).wait(LONG));

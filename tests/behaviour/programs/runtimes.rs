@@ -26,15 +26,15 @@ on_every_store_without_a_runtime! {
     client_is_used_from_one_runtime_after_the_other,
     client_is_used_from_several_runtimes_in_parallel,
     lock_passes_from_a_runtime_to_another_one,
-    waiter_of_a_runtime_that_stopped_is_passed_over,
+    waiter_of_a_runtime_that_stopped_is_skipped,
     call_left_behind_in_a_stopped_runtime_holds_nothing_up,
     idle_runtime_does_not_take_the_wake_up_for_a_renewal,
-    runtime_that_ends_releases_its_bodies,
+    runtime_that_ends_releases_the_locks_of_its_calls,
     guard_outlives_its_runtime,
     release_in_the_background_needs_no_runtime_after_the_call,
     call_outside_of_any_runtime_is_refused,
     calls_without_a_pause_let_the_others_of_their_thread_run,
-    body_that_blocks_the_only_thread_lets_others_wait_in_order,
+    locked_function_that_blocks_the_only_thread_lets_others_wait_in_order,
 }
 
 fn current_thread() -> Runtime {
@@ -111,7 +111,7 @@ fn lock_passes_from_a_runtime_to_another_one(store: &Store) {
     eventually_blocking("the key is free", SOON, || stands.owner().is_none());
 }
 
-fn waiter_of_a_runtime_that_stopped_is_passed_over(store: &Store) {
+fn waiter_of_a_runtime_that_stopped_is_skipped(store: &Store) {
     let (key, client) = (unique_key("stopped-waiter"), unpolled(store.builder()));
     let (stopped, running) = (current_thread(), current_thread());
     let holder = unpolled(store.builder());
@@ -154,7 +154,7 @@ fn call_left_behind_in_a_stopped_runtime_holds_nothing_up(store: &Store) {
     drop(stopped);
 }
 
-fn runtime_that_ends_releases_its_bodies(store: &Store) {
+fn runtime_that_ends_releases_the_locks_of_its_calls(store: &Store) {
     let (key, client, inside) = (unique_key("ended"), store.client(), Inside::default());
     let runtime = multi_thread();
     let stands = StandsNow::of(store, &key);
@@ -251,7 +251,7 @@ async fn while_another_sleeps<T>(call: impl AsyncFn() -> T) {
     }
 }
 
-fn body_that_blocks_the_only_thread_lets_others_wait_in_order(store: &Store) {
+fn locked_function_that_blocks_the_only_thread_lets_others_wait_in_order(store: &Store) {
     let (key, client) = (unique_key("blocked"), store.client());
     let runtime = current_thread();
     runtime.block_on(async {
@@ -287,7 +287,7 @@ fn hold_of_a_runtime_that_is_not_polled_is_renewed() {
 }
 
 #[test]
-fn body_that_blocks_every_worker_keeps_its_lock() {
+fn locked_function_that_blocks_every_worker_keeps_its_lock() {
     let store = Store::redis();
     let (key, client) = (unique_key("starved"), store.client());
     for runtime in [current_thread(), multi_thread()] {

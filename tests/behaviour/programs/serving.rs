@@ -117,7 +117,7 @@ async fn tick_and_the_task_that_it_spawns_still_get_locks() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn leader_and_its_tasks_are_told_to_stop_as_soon_as_the_server_has_ended() {
+async fn leader_and_its_tasks_are_asked_to_stop_as_soon_as_the_server_has_ended() {
     let client = LockClient::in_memory();
     let request = client.on("k");
     let leader = client.leader(literal("leader")).run(move |term| {

@@ -19,20 +19,20 @@ use crate::common::{
 };
 
 on_every_store! {
-    idle_client_shuts_down_at_once,
-    bodies_get_until_the_deadline,
-    bodies_that_do_not_end_are_dropped_and_their_keys_are_gone,
-    waiters_are_told_and_leave_the_queue,
+    idle_client_shuts_down_immediately,
+    locked_functions_may_finish_until_the_deadline,
+    endless_locked_functions_are_cancelled_and_their_locks_released,
+    waiters_fail_with_shut_down_and_leave_the_queue,
     new_callers_are_refused,
-    guard_by_hand_is_only_no_longer_renewed: leases,
+    guard_keeps_its_key_but_is_no_longer_renewed: leases,
     guard_dropped_after_the_shut_down_frees_its_lock,
-    body_that_only_wants_the_signal_runs_on,
+    locked_function_keeps_running_with_on_lost_signal,
     release_under_way_is_waited_for,
     dropped_shutdown_leaves_what_is_held,
     other_clients_are_not_touched,
 }
 
-async fn idle_client_shuts_down_at_once(store: Store) {
+async fn idle_client_shuts_down_immediately(store: Store) {
     let client = store.client();
     let start = Instant::now();
 
@@ -42,7 +42,7 @@ async fn idle_client_shuts_down_at_once(store: Store) {
     assert!(start.elapsed() <= slack(&store), "{:?}", start.elapsed());
 }
 
-async fn bodies_get_until_the_deadline(store: Store) {
+async fn locked_functions_may_finish_until_the_deadline(store: Store) {
     let (key, client) = (unique_key("grace"), store.client());
     let (go, gone) = oneshot::channel::<()>();
     let (begin, begun) = oneshot::channel::<()>();
@@ -69,7 +69,7 @@ async fn bodies_get_until_the_deadline(store: Store) {
     assert_eq!(store.owner_of(&key).await, None);
 }
 
-async fn bodies_that_do_not_end_are_dropped_and_their_keys_are_gone(store: Store) {
+async fn endless_locked_functions_are_cancelled_and_their_locks_released(store: Store) {
     let (client, inside) = (connected(&store).await, Inside::default());
     // `shutdown` gives the releases one second. Stores that write each to disk need that for a few
     // dozen on a busy machine.
@@ -102,7 +102,7 @@ async fn bodies_that_do_not_end_are_dropped_and_their_keys_are_gone(store: Store
     }
 }
 
-async fn waiters_are_told_and_leave_the_queue(store: Store) {
+async fn waiters_fail_with_shut_down_and_leave_the_queue(store: Store) {
     let (key, client) = (unique_key("waiters"), store.client());
     let guard = store.client().on(&key).acquire().await.unwrap();
     let waiters: Vec<_> =
@@ -139,7 +139,7 @@ async fn new_callers_are_refused(store: Store) {
     assert_eq!(store.owner_of(&key).await, None);
 }
 
-async fn guard_by_hand_is_only_no_longer_renewed(store: Store) {
+async fn guard_keeps_its_key_but_is_no_longer_renewed(store: Store) {
     let (key, client) = (unique_key("by-hand"), store.client());
     let guard = client.on(&key).lease(ms(4_000)).acquire().await.unwrap();
     let start = Instant::now();
@@ -168,7 +168,7 @@ async fn guard_dropped_after_the_shut_down_frees_its_lock(store: Store) {
     freed(&store, &key).await;
 }
 
-async fn body_that_only_wants_the_signal_runs_on(store: Store) {
+async fn locked_function_keeps_running_with_on_lost_signal(store: Store) {
     let (key, client) = (unique_key("signal"), store.client());
     let (begin, begun) = oneshot::channel::<()>();
     let call = tokio::spawn(client.on(&key).on_lost(OnLost::Signal).run(|held| async move {

@@ -18,7 +18,7 @@ on_every_store_without_a_runtime! {
     guard_that_outlives_its_runtime_is_released,
     job_is_released: min_hold,
     leader_is_released,
-    running_body_is_released,
+    lock_of_a_running_function_is_released,
     waiter_leaves,
 }
 
@@ -43,7 +43,7 @@ fn guard_that_outlives_its_runtime_is_released(store: &Store) {
     });
 }
 
-fn running_body_is_released(store: &Store) {
+fn lock_of_a_running_function_is_released(store: &Store) {
     is_free_after_the_thread(store, |locks, key| {
         once_begun(|begun| locks.lock(key).run(move |_| work(begun)))
     });

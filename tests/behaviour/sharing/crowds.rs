@@ -259,7 +259,7 @@ async fn five_thousand_readers_come_in_together_each_with_an_entry_of_its_own() 
 
 /// The turns are those of bodies of 5 ms, but bounded by a number, which a busy machine keeps to.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn busy_limited_lock_takes_less_than_a_command_a_section() {
+async fn busy_semaphore_takes_less_than_one_command_per_critical_section() {
     let server = RedisServer::start();
     let log = CommandLog::start(&server);
     let client = patient(server.url()).local_handoff(3, LONG).lease(LONG).build().unwrap();

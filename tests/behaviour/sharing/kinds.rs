@@ -26,12 +26,12 @@ const fn limited(max_holders: u32) -> LockOptions {
 }
 
 on_every_store! {
-    shared_lock_has_many_holders_and_excludes_a_plain_one: groups,
+    read_lock_has_many_holders_and_excludes_a_writer: groups,
     limit_holds_for_all_instances: groups,
     callers_of_both_limits_work_side_by_side_up_to_the_lower_one: groups,
     one_who_wants_the_lock_alone_gets_in_between_readers_that_always_overlap: groups,
     readers_get_in_between_writers_that_always_wait: groups,
-    waiters_behind_one_who_gives_up_come_in: groups,
+    reader_acquires_when_the_writer_ahead_gives_up: groups,
     there_are_no_fencing_tokens: groups,
     wait_is_a_bound: groups,
     waiter_that_is_dropped_leaves_nothing_behind: groups,
@@ -40,11 +40,11 @@ on_every_store! {
     lock_is_released_in_the_background: groups,
     queue_of_a_process_is_bounded: groups,
     nested_call_enters_a_lock_that_is_at_least_as_strict: groups,
-    siblings_take_turns_on_a_limited_place_and_run_side_by_side_on_a_shared_one: groups,
+    sibling_calls_take_turns_on_a_permit_and_run_concurrently_under_a_read_lock: groups,
     several_keys_are_taken_each_as_its_template_says: groups,
 }
 
-async fn shared_lock_has_many_holders_and_excludes_a_plain_one(store: Store) {
+async fn read_lock_has_many_holders_and_excludes_a_writer(store: Store) {
     let (key, clients) = (unique_key("shared"), [(); 3].map(|()| store.client()));
     let together = Arc::new(Barrier::new(6));
     let mut readers = JoinSet::new();
@@ -165,7 +165,7 @@ async fn readers_get_in_between_writers_that_always_wait(store: Store) {
     writers.shutdown().await;
 }
 
-async fn waiters_behind_one_who_gives_up_come_in(store: Store) {
+async fn reader_acquires_when_the_writer_ahead_gives_up(store: Store) {
     let (key, clients) = (unique_key("gives-up"), [(); 3].map(|()| store.client()));
     let inside = clients[0].on(&key).options(SHARED).acquire().await.unwrap();
     let writer = tokio::spawn(clients[1].on(&key).wait(LONG).acquire());
@@ -297,7 +297,7 @@ async fn nested_call_enters_a_lock_that_is_at_least_as_strict(store: Store) {
     }
 }
 
-async fn siblings_take_turns_on_a_limited_place_and_run_side_by_side_on_a_shared_one(store: Store) {
+async fn sibling_calls_take_turns_on_a_permit_and_run_concurrently_under_a_read_lock(store: Store) {
     let client = store.client();
     for (options, most) in [(limited(3), 1), (SHARED, 2)] {
         let (key, inside) = (unique_key("siblings"), Inside::default());

@@ -86,7 +86,7 @@ fn child() {
 }
 
 #[tokio::test]
-async fn lock_of_a_killed_process_is_free_at_once() {
+async fn lock_of_a_killed_process_is_free_immediately() {
     let folder = TempDir::new().unwrap();
     let client = client(&folder).await;
     let mut holder = start_holder(&folder, &client).await;

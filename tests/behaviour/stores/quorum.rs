@@ -179,7 +179,7 @@ async fn hold_is_lost_in_time_when_a_majority_falls_silent() {
 
 /// Only a notification can wake the waiter in time: the lease's end and the next poll are far off.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn waiters_of_other_clients_are_told_of_a_release() {
+async fn waiters_of_other_clients_are_notified_of_a_release() {
     let nodes = Nodes::start(3);
     let (holder, waiter) = (nodes.client(), unpolled(nodes.builder()));
     // Kill the first node, so that the notification must come from another.
@@ -244,7 +244,7 @@ async fn fencing_tokens_grow_from_majority_to_majority() {
 
 /// Each of five nodes is frozen once and killed once, two at a time, and bodies go on without meeting.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bodies_never_meet_while_nodes_come_and_go() {
+async fn critical_sections_never_overlap_while_nodes_come_and_go() {
     let nodes = Nodes::durable(5);
     let holds = Arc::new(Mutex::new(Vec::<HeldLock>::new()));
     let (stop, stopping) = watch::channel(());
@@ -294,7 +294,7 @@ async fn bodies_never_meet_while_nodes_come_and_go() {
 }
 
 #[tokio::test]
-async fn what_makes_no_quorum_is_refused_at_once() {
+async fn invalid_quorum_is_refused_by_the_builder() {
     let config = |builder: LockClientBuilder| {
         let error = builder.build().unwrap_err();
         assert_eq!(error.kind(), LockErrorKind::Config, "{error}");

@@ -206,7 +206,7 @@ async fn server_that_forbids_waiting_says_so_at_the_start() {
 
 #[tokio::test]
 #[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
-async fn store_without_replicas_is_refused_at_once() {
+async fn store_without_replicas_is_refused_immediately() {
     let builder = LockClient::builder().memory_store(MemoryStore::new()).min_replicas(1);
     assert_eq!(builder.build().unwrap_err().kind(), LockErrorKind::Config);
 }

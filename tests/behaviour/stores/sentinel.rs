@@ -227,7 +227,7 @@ async fn isolated_master_that_still_answers_is_left() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
-async fn sentinels_that_do_not_answer_and_services_that_they_do_not_know_are_told() {
+async fn sentinels_that_are_silent_or_lack_the_service_are_reported() {
     let setup = start(SentinelOptions::default()).await;
     let unknown = LockClient::connect(&setup.url_for("odrers")).await.unwrap_err();
     assert_eq!(unknown.kind(), LockErrorKind::Backend);
@@ -312,7 +312,7 @@ async fn servers_and_sentinels_have_passwords_of_their_own() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
-async fn documented_rights_at_the_sentinels_are_enough() {
+async fn documented_permissions_at_the_sentinels_are_enough() {
     let setup = start(SentinelOptions::default()).await;
     let documented = include_str!("../../../runtime/docs/redis.md");
     for line in testkit::code_block_with(documented, "ACL SETUSER locks_watch ").lines() {

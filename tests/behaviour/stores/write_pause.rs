@@ -8,7 +8,7 @@ use crate::common::{LONG, LockText};
 
 /// The server answers `PING` meanwhile, so the waiting connection could be taken for a dead one.
 #[tokio::test]
-async fn single_try_and_release_outlast_a_pause_of_writes() {
+async fn try_lock_and_release_outlast_a_pause_of_writes() {
     let server = RedisServer::start();
     let locks = patient(server.url()).wait(LONG).connect().await.unwrap();
     let pause = || server.run::<()>(&["CLIENT", "PAUSE", "700", "WRITE"]);

@@ -17,7 +17,7 @@ const SHARED: LockOptions = LockOptions::new().shared();
 const TWO: LockOptions = LockOptions::new().max_holders(2);
 
 on_every_store! {
-    call_under_the_same_key_of_another_client_is_told_that_only_clones_reenter,
+    timeout_under_the_same_key_of_another_lock_client_says_that_only_clones_reenter,
 }
 
 #[track_caller]
@@ -29,7 +29,7 @@ fn assert_says(error: &LockError, said: &[&str], unsaid: &[&str]) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn spawned_reader_behind_a_writer_is_told_of_the_writer_and_of_lock_scope() {
+async fn timeout_of_a_spawned_reader_names_the_writer_ahead_and_lock_scope() {
     let store = Store::memory();
     let client = store.client();
     for writer in [&client, &store.client()] {
@@ -76,7 +76,7 @@ async fn assert_holds_says_that_the_lock_is_held_with_others() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn calls_that_take_keys_in_opposite_orders_are_told_what_they_hold() {
+async fn timeout_of_calls_with_opposite_key_orders_names_the_held_key() {
     let client = LockClient::in_memory();
     let take = async |first, second, wait| {
         let call = client.on(first).run(async |_| {
@@ -178,7 +178,7 @@ async fn deadlock_is_suggested_if_one_holder_stays_while_others_change() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn try_lock_is_told_only_that_this_process_holds_the_lock() {
+async fn error_of_a_try_lock_says_only_that_this_process_holds_the_lock() {
     let client = LockClient::in_memory();
     let _first_click = client.on("order").acquire().await.unwrap();
     let second_click = || client.on("order").wait(ms(0)).run(|_| async {});
@@ -192,7 +192,9 @@ async fn try_lock_is_told_only_that_this_process_holds_the_lock() {
     }
 }
 
-async fn call_under_the_same_key_of_another_client_is_told_that_only_clones_reenter(store: Store) {
+async fn timeout_under_the_same_key_of_another_lock_client_says_that_only_clones_reenter(
+    store: Store,
+) {
     let (key, outer, inner) = (unique_key("two"), store.client(), connected(&store).await);
 
     for wait in [ms(0), ANSWERED] {
@@ -240,7 +242,7 @@ async fn min_hold_of_the_call_or_of_the_holder_is_named_instead_of_a_longer_wait
 }
 
 #[tokio::test(start_paused = true)]
-async fn nested_calls_that_time_out_are_told_that_others_were_ahead() {
+async fn timeout_of_a_nested_call_says_that_others_were_ahead() {
     let client = LockClient::in_memory();
     let item = |_| client.on("batch").run(|_| sleep(ms(20)));
     let concurrently = |_| futures_util::future::try_join_all((0..200).map(item));

@@ -12,17 +12,17 @@ use crate::common::{
 };
 
 on_every_store! {
-    wait_of_zero_is_one_try,
+    wait_of_zero_is_a_try_lock,
     wait_is_a_hard_bound,
     timeout_says_key_owner_time_and_when_to_come_back: leases,
     timeout_on_a_lock_of_this_process_names_the_likely_self_deadlock,
-    full_queue_refuses_at_once,
-    queue_for_nobody_refuses_at_once,
+    full_queue_refuses_immediately,
+    max_waiters_of_zero_refuses_a_waiter_immediately,
     time_out_and_grant_at_the_same_moment_leave_nothing,
     time_out_under_contention_is_no_failure_of_the_store,
 }
 
-async fn wait_of_zero_is_one_try(store: Store) {
+async fn wait_of_zero_is_a_try_lock(store: Store) {
     let key = unique_key("zero");
     let guard = store.client().on(&key).acquire().await.unwrap();
     let client = connected(&store).await;
@@ -89,7 +89,7 @@ async fn timeout_on_a_lock_of_this_process_names_the_likely_self_deadlock(store:
     }
 }
 
-async fn full_queue_refuses_at_once(store: Store) {
+async fn full_queue_refuses_immediately(store: Store) {
     let (key, client) = (unique_key("full"), store.client());
     let _guard = client.on(&key).acquire().await.unwrap();
     let request = || client.on(&key).wait(LONG).max_waiters(2);
@@ -107,7 +107,7 @@ async fn full_queue_refuses_at_once(store: Store) {
     assert!(start.elapsed() <= slack(&store), "{:?}", start.elapsed());
 }
 
-async fn queue_for_nobody_refuses_at_once(store: Store) {
+async fn max_waiters_of_zero_refuses_a_waiter_immediately(store: Store) {
     let key = unique_key("full-at-zero");
     let guard = store.client().on(&key).acquire().await.unwrap();
     let client = connected(&store).await;

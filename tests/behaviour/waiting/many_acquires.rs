@@ -18,7 +18,7 @@ use crate::logged;
 on_servers!(callers_who_left_the_queue_cost_no_request: postgres mysql);
 on_servers!(release_waits_only_for_what_is_in_flight: postgres mysql etcd);
 on_servers!(calls_that_are_not_polled_hold_up_no_other: postgres mysql etcd);
-on_servers!(silent_store_ends_all_queued_single_tries: postgres mysql etcd);
+on_servers!(silent_store_ends_all_queued_try_locks: postgres mysql etcd);
 on_servers!(try_locks_of_one_key_hold_up_no_other_key: etcd);
 on_servers!(acquires_behind_the_release_of_their_key_are_limited_too: etcd);
 on_servers!(fewer_acquires_are_in_flight_after_a_timeout: postgres);
@@ -170,7 +170,7 @@ async fn try_locks_of_one_key_hold_up_no_other_key(scene: Scene) {
     assert!(ended.get() < CALLS / 2, "the other keys waited for {} try-locks", ended.get());
 }
 
-async fn silent_store_ends_all_queued_single_tries(scene: Scene) {
+async fn silent_store_ends_all_queued_try_locks(scene: Scene) {
     let client = scene.connected(SOON).await;
     scene.proxies[0].blackhole();
 

@@ -213,7 +213,7 @@ async fn mistake_runs_no_body(url: String) {
 }
 
 #[tokio::test]
-async fn missing_permission_or_wrong_password_runs_no_body() {
+async fn missing_permission_or_wrong_password_runs_no_locked_function() {
     let server = RedisServer::start();
     server.run::<()>(&["ACL", "SETUSER", "app", "on", ">secret", "+@all", "&*", "~distlock:*"]);
     for password in ["secret", "wrong"] {
@@ -248,7 +248,7 @@ async fn server_that_says_that_it_cannot_grant_locks_is_unavailable() {
 }
 
 #[tokio::test]
-async fn no_body_runs_unlocked_beside_a_holder_that_the_call_knows_of() {
+async fn no_function_runs_unlocked_beside_a_holder_that_the_call_knows_of() {
     let server = RedisServer::start();
     let [client, other] = [(); 2].map(|()| patient(server.url()).wait(LONG).build().unwrap());
     let here = client.on("here").lease(LONG).acquire().await.unwrap();
@@ -267,7 +267,7 @@ async fn no_body_runs_unlocked_beside_a_holder_that_the_call_knows_of() {
 }
 
 #[tokio::test]
-async fn no_body_runs_unlocked_beside_another_client_whose_lease_the_call_does_not_know() {
+async fn no_function_runs_unlocked_beside_another_client_whose_lease_the_call_does_not_know() {
     let server = RedisServer::start();
     let held = patient(server.url()).build().unwrap().on("k").acquire().await.unwrap();
     let proxy = Proxy::start(server.address());
@@ -286,7 +286,7 @@ async fn no_body_runs_unlocked_beside_another_client_whose_lease_the_call_does_n
 }
 
 #[tokio::test(start_paused = true)]
-async fn body_runs_unlocked_once_the_lease_of_the_known_holder_may_have_ended() {
+async fn function_runs_unlocked_once_the_lease_of_the_known_holder_may_have_ended() {
     let store = distlock::testing::MemoryStore::new();
     let [client, other] =
         [(); 2].map(|()| LockClient::builder().memory_store(store.clone()).build().unwrap());
@@ -302,7 +302,7 @@ async fn body_runs_unlocked_once_the_lease_of_the_known_holder_may_have_ended() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_body_runs_unlocked_beside_the_holder_of_another_of_its_keys() {
+async fn no_function_runs_unlocked_beside_the_holder_of_another_of_its_keys() {
     #[distributed_lock(keys = ["a", "b", "c"], client = client, wait = "10s", on_unavailable = "run_unlocked")]
     async fn cart(client: &LockClient) -> Result<(), LockError> {
         Ok(())
@@ -328,7 +328,7 @@ async fn no_body_runs_unlocked_beside_the_holder_of_another_of_its_keys() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_body_runs_unlocked_beside_a_local_holder_that_began_during_its_wait() {
+async fn no_function_runs_unlocked_beside_a_local_holder_that_began_during_its_wait() {
     let store = distlock::testing::MemoryStore::new();
     let client = LockClient::builder().memory_store(store.clone()).build().unwrap();
     let first = client.on("k").acquire().await.unwrap();
@@ -371,7 +371,7 @@ async fn cut_connection_of_the_driver_is_no_outage_while_that_of_the_caller_answ
 }
 
 #[tokio::test]
-async fn single_try_retries_an_outage_behind_a_caller_that_has_yet_to_fail() {
+async fn try_lock_retries_an_outage_behind_a_caller_that_has_yet_to_fail() {
     let scene = Scene::new("redis").await;
     let client = scene.builder(LONG).wait(Duration::ZERO).build().unwrap();
     scene.proxies[0].refuse();

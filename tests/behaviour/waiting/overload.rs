@@ -18,7 +18,7 @@ use tower::ServiceExt;
 use super::latency::set_round_trip;
 
 #[tokio::test(start_paused = true)]
-async fn plain_callers_keep_the_pace() {
+async fn calls_with_one_key_keep_their_throughput() {
     expect_calm_pace(|locks, _| buy(locks.lock(hot()))).await;
 }
 
@@ -28,7 +28,7 @@ async fn callers_with_tokens_keep_the_pace() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn carts_with_a_hot_key_keep_the_pace() {
+async fn calls_with_a_hot_and_an_uncontended_key_keep_their_throughput() {
     // The free key sorts before the hot one, and then after it.
     for prefix in ["a", "z"] {
         let free = |buyer| LockKey::literal(format!("{prefix}:{buyer}"));
@@ -38,7 +38,7 @@ async fn carts_with_a_hot_key_keep_the_pace() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn carts_with_two_hot_keys_keep_the_pace() {
+async fn calls_with_two_hot_keys_keep_their_throughput() {
     expect_calm_pace(|locks, _| buy(locks.lock_all([hot(), LockKey::literal("too")]))).await;
 }
 
@@ -80,7 +80,7 @@ async fn callers_are_served_in_order_and_the_others_are_busy_at_their_own_time()
 }
 
 #[tokio::test(start_paused = true)]
-async fn plain_caller_is_never_passed_over() {
+async fn caller_without_fencing_is_never_skipped() {
     let as_cart: fn(&LockClient) -> _ = |locks| locks.lock_all([hot()]);
     for plain in [as_cart, |locks| locks.lock(hot())] {
         let ([locks, _], start) = (instances(), Instant::now());

@@ -16,7 +16,7 @@ on_every_store! {
     unpolled_waiter_gets_the_lock_once_it_is_polled_again,
     waiter_dropped_at_the_grant_gives_it_back,
     unpolled_local_waiter_does_not_own_what_is_passed_on,
-    waiters_behind_an_unpolled_one_have_it_in_their_order_after_one_claim,
+    waiters_behind_an_unpolled_waiter_acquire_in_order_after_one_claim,
     // On other stores the key is free at once, so a free key does not show that an offer has
     // lapsed.
     unpolled_waiter_is_not_in_the_way_of_a_try: offers,
@@ -136,7 +136,7 @@ async fn unpolled_local_waiter_does_not_own_what_is_passed_on(store: Store) {
     freed_within(&store, &key, SOON).await;
 }
 
-async fn waiters_behind_an_unpolled_one_have_it_in_their_order_after_one_claim(store: Store) {
+async fn waiters_behind_an_unpolled_waiter_acquire_in_order_after_one_claim(store: Store) {
     let (key, client) = (unique_key("unpolled-behind"), unpolled(store.builder()));
     let guard = client.on(&key).acquire().await.unwrap();
     let mut sleeper = Box::pin(client.on(&key).wait(LONG).acquire());

@@ -10,9 +10,9 @@ use crate::common::{
 on_every_store! {
     waiter_gets_the_lock_when_it_is_released,
     waiter_gets_a_whole_lease_however_long_it_waited: leases,
-    waiter_outwaits_a_holder_that_never_releases: leases,
+    waiter_acquires_when_the_lease_of_the_holder_expires: leases,
     each_local_waiter_gets_the_lease_that_it_asked_for: leases,
-    guard_by_hand_passes_on_to_a_local_waiter,
+    released_guard_passes_its_lock_to_a_local_waiter,
 }
 
 async fn waiter_gets_the_lock_when_it_is_released(store: Store) {
@@ -45,7 +45,7 @@ async fn waiter_gets_a_whole_lease_however_long_it_waited(store: Store) {
     assert!(store.remaining(&key).await.unwrap() > lease / 4);
 }
 
-async fn waiter_outwaits_a_holder_that_never_releases(store: Store) {
+async fn waiter_acquires_when_the_lease_of_the_holder_expires(store: Store) {
     let key = unique_key("dead-holder");
     let (start, lease) = (Instant::now(), ms(1_500));
     store.put_foreign(&key, "dead:1/0", Some(lease)).await;
@@ -89,7 +89,7 @@ async fn each_local_waiter_gets_the_lease_that_it_asked_for(store: Store) {
     freed_within(&store, &key, SOON).await;
 }
 
-async fn guard_by_hand_passes_on_to_a_local_waiter(store: Store) {
+async fn released_guard_passes_its_lock_to_a_local_waiter(store: Store) {
     let (key, client) = (unique_key("passed-on"), store.client());
     for by_drop in [false, true] {
         let guard = client.on(&key).acquire().await.unwrap();

@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_and_confirmations_are_told_from_replies() {
+    fn messages_and_confirmations_are_distinguished_from_replies() {
         assert_eq!(role(b"+OK\r\n", false), Role::Reply);
         assert_eq!(role(b">2\r\n$7\r\nmessage\r\n$1\r\nc\r\n", false), Role::Message);
         assert_eq!(role(b">2\r\n$9\r\nsubscribe\r\n$1\r\nc\r\n", true), Role::Confirmation);

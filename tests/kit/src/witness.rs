@@ -472,7 +472,7 @@ mod tests {
     }
 
     #[test]
-    fn bodies_one_after_the_other_do_not_overlap() {
+    fn consecutive_critical_sections_do_not_overlap() {
         let seen = judged(
             &[
                 "tick 1 1 5 100 900 110",
@@ -505,7 +505,7 @@ mod tests {
     }
 
     #[test]
-    fn body_frozen_before_its_first_tick_is_the_late_one_and_may_not_be_polled_again() {
+    fn locked_function_frozen_before_its_first_tick_is_the_late_one_and_may_not_be_polled_again() {
         let mut lines = vec![
             "tick 2 1 6 1000 1900 1010",
             "tick 1 1 5 100 900 1160",

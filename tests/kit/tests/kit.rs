@@ -78,7 +78,7 @@ async fn restart_keeps_data_of_a_durable_server() {
 }
 
 #[tokio::test]
-async fn restart_loses_data_when_told_so() {
+async fn restart_loses_data_on_request() {
     let server = RedisServer::durable();
     let _: () = server.connection().await.set("a", "1").await.unwrap();
 

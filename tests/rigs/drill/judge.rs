@@ -8,8 +8,8 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;
 
-use crate::bodies::{Body, Key, Loss, Stretch, lowest};
 use crate::clock::{Moment, between, nanos};
+use crate::critical_sections::{Body, Key, Loss, Stretch, lowest};
 use crate::fault::Kind;
 use crate::plan::LEASE;
 use crate::report::{Call, Outcome, Poll, Report, What};
@@ -476,7 +476,7 @@ mod tests {
     }
 
     #[test]
-    fn bodies_one_after_the_other_are_one_at_once() {
+    fn consecutive_critical_sections_count_as_one_holder() {
         let mut judge = Judge::default();
         enter(&mut judge, A, 1);
         tell(&mut judge, A, 2, What::Returned);
@@ -507,7 +507,7 @@ mod tests {
     }
 
     #[test]
-    fn body_that_is_dropped_after_a_freeze_was_not_at_work() {
+    fn locked_function_that_is_dropped_after_a_freeze_is_no_second_holder() {
         let mut judge = Judge::default();
         enter(&mut judge, A, 1);
         judge.freeze(A.process, 2 * MILLISECOND);
@@ -520,7 +520,7 @@ mod tests {
     }
 
     #[test]
-    fn call_that_is_frozen_for_long_after_its_body_has_had_one() {
+    fn long_freeze_after_the_critical_section_is_no_finding() {
         let mut judge = Judge::default();
         enter(&mut judge, A, 1);
         tell(&mut judge, A, 2, What::Returned);

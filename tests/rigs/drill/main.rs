@@ -59,9 +59,9 @@ use std::process::{Command, ExitCode};
 
 use crate::plan::Plan;
 
-mod bodies;
 mod clock;
 mod crew;
+mod critical_sections;
 mod failovers;
 mod fault;
 mod judge;

@@ -12,8 +12,8 @@ use distlock::{
     HeldLock, LockClient, LockError, LockErrorKind, LockGuard, LockKey, distributed_lock,
 };
 
-use crate::bodies::{Chain, Local, Turn, expect_in_store};
 use crate::busy;
+use crate::critical_sections::{Chain, Local, Turn, expect_in_store};
 use crate::judge::{Rule, limit_of, process_of};
 use crate::nesting::nest;
 use crate::plan::{Feature, ms};

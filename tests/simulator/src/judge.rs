@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use distlock::__simulator::ClientSnapshot;
 
-use crate::bodies::Turn;
+use crate::critical_sections::Turn;
 use crate::duties::{JOB, LEADER};
 use crate::plan::{Plan, ms};
 use crate::store::Holder;

@@ -12,9 +12,9 @@
 use std::fmt;
 use std::time::Duration;
 
-mod bodies;
 mod busy;
 mod calls;
+mod critical_sections;
 mod duties;
 mod faults;
 mod judge;

@@ -8,8 +8,8 @@ use futures_util::FutureExt;
 use futures_util::future::{LocalBoxFuture, join};
 use send_wrapper::SendWrapper;
 
-use crate::bodies::Chain;
 use crate::calls::{Call, Guarded};
+use crate::critical_sections::Chain;
 use crate::judge::Rule;
 use crate::plan::Feature;
 use crate::steps::maybe_drop;

@@ -11,9 +11,9 @@ use futures_util::future::LocalBoxFuture;
 use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 
-use crate::bodies::{Chain, Turn};
 use crate::busy;
 use crate::calls::{Call, Guarded};
+use crate::critical_sections::{Chain, Turn};
 use crate::duties::{self, JOB, LEADER, Ticks};
 use crate::judge::{Rule, limit_of};
 use crate::long_leases::{self, LongHolds};

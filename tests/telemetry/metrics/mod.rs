@@ -249,7 +249,7 @@ async fn call_that_is_dropped_while_it_waits_is_cancelled() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn body_that_is_dropped_had_its_lock_until_then() {
+async fn hold_time_of_a_dropped_call_is_recorded_up_to_the_drop() {
     let book = Book::default();
     let _here = set_default_local_recorder(&book);
     let locks = LockClient::in_memory();
@@ -310,7 +310,7 @@ async fn lost_locks_count_by_cause() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn several_locks_at_once_count_one_by_one_unless_they_were_let_go() {
+async fn call_with_several_keys_counts_each_key_unless_it_was_given_back() {
     let book = Book::default();
     let _here = set_default_local_recorder(&book);
     let (locks, store) = shop();
@@ -510,7 +510,7 @@ async fn sell(client: &LockClient, sold: &Cell<u32>) -> Result<(), LockError> {
 /// A slow recorder simulates a frozen process: it is the only user code that runs between the grant
 /// and the first poll of the body.
 #[tokio::test]
-async fn body_does_not_begin_if_the_lease_ran_out_since_the_grant() {
+async fn locked_function_does_not_begin_if_the_lease_ran_out_since_the_grant() {
     let book = Book::slow(Duration::from_millis(200));
     let _here = set_default_local_recorder(&book);
     let (locks, _) = shop();

@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn replication_that_leaves_locks_behind_is_wrong() {
+    fn replication_that_omits_locks_is_reported_as_wrong() {
         let semi_sync = "log_bin=ON sql_log_bin=ON rpl_semi_sync_source_enabled=ON";
         for (text, is_wrong) in [
             ("log_bin=OFF sql_log_bin=OFF".to_owned(), false),

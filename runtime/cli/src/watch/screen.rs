@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_are_told_apart() {
+    fn terminal_input_is_parsed_into_keys() {
         assert_eq!(parse(b"\x1b[A\x1bOB\x1b[5~"), [Key::Up, Key::Down, Key::PageUp]);
         assert_eq!(parse(b"\x1b"), [Key::Escape]);
         assert_eq!(parse(b"\x1b[15~\x1by"), []);

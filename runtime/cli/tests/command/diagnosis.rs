@@ -147,7 +147,7 @@ fn watch_sorts_and_filters_and_asks_within_eighty_columns() {
 }
 
 #[test]
-fn looking_needs_no_right_to_write() {
+fn inspecting_needs_no_write_permission() {
     let place = Place::alone();
     let mut web = Service::start(&place.server.url(), "web-1");
     web.hold("stock:7", LockOptions::new().shared());

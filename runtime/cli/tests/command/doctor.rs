@@ -47,7 +47,7 @@ fn redis_without_an_append_only_file_gets_a_note() {
 }
 
 #[test]
-fn rehearsal_is_reported() {
+fn self_test_is_reported() {
     let place = Place::alone();
     let said_if = |body| {
         let imitation = Imitation::of_calls_in_scripts(place.server.address(), body);
@@ -90,7 +90,7 @@ fn postgres_that_never_answers_is_reported() {
 }
 
 #[test]
-fn printed_command_grants_missing_rights_for_good_and_spares_other_users() {
+fn printed_command_grants_missing_permissions_durably_and_spares_other_users() {
     let place = Place::shared();
     let [users, socket] =
         ["users.acl", "a socket"].map(|name| place.folder.path().join(name).display().to_string());
@@ -167,7 +167,7 @@ fn self_signed(place: &Place) -> [String; 2] {
 }
 
 #[test]
-fn no_command_widens_the_rights_of_the_default_user() {
+fn no_command_widens_the_permissions_of_the_default_user() {
     let server = RedisServer::start();
     server.run::<()>(&["ACL", "SETUSER", "default", "-xadd", "-acl"]);
     let found = findings(&server.url());
@@ -176,7 +176,7 @@ fn no_command_widens_the_rights_of_the_default_user() {
 }
 
 #[test]
-fn rights_that_locks_do_without_are_optional() {
+fn permissions_that_locks_do_not_need_are_reported_as_optional() {
     let place = Place::alone();
     let url = format!("redis://app:pw@{}/", place.server.address());
     for name in ["info", "mget", "script"] {
@@ -191,7 +191,7 @@ fn rights_that_locks_do_without_are_optional() {
 }
 
 #[test]
-fn right_to_load_scripts_is_needed_without_eval() {
+fn permission_to_load_scripts_is_needed_without_eval() {
     let server = RedisServer::with_arguments(&["--rename-command", "EVAL", ""]);
     server.run::<()>(&["ACL", "SETUSER", "app", "on", ">pw", "~*", "&*", "+@all", "-script"]);
     let (said, _) = examine(&Place::shared(), &format!("redis://app:pw@{}/", server.address()));
@@ -312,7 +312,7 @@ fn master_that_sentinels_name_is_looked_at() {
 
 #[cfg(feature = "tls")]
 #[test]
-fn server_behind_tls_is_looked_at() {
+fn server_with_tls_is_examined() {
     let (place, port) = (Place::shared(), testkit::free_port().to_string());
     let [cert, key] = self_signed(&place);
     let tls = ["--tls-port", &port, "--tls-cert-file", &cert, "--tls-key-file", &key];

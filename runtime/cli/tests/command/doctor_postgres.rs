@@ -63,7 +63,7 @@ fn settings_of_postgres_that_a_client_cannot_pin_are_reported() {
 
 /// A user that overrides the setting would still get locks after this primary is retired.
 #[test]
-fn nobody_is_told_to_override_a_read_only_postgres() {
+fn advice_does_not_override_a_read_only_postgres() {
     let server = PostgresServer::start();
     let url = migrated(&server, "shop");
     query(&url, "ALTER DATABASE shop SET default_transaction_read_only = on");

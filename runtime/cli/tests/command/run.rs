@@ -9,7 +9,7 @@ use testkit::Proxy;
 use crate::kit::{Place, Running, code, output, text, until};
 
 #[test]
-fn exit_code_of_the_command_is_passed_on_and_told_from_our_own() {
+fn exit_code_of_the_command_is_passed_on_and_distinguished_from_our_own() {
     let place = Place::shared();
     for ended_with in [0, 3, 123, 124, 125, 126, 127] {
         let script = format!("exit {ended_with}");
@@ -108,7 +108,7 @@ fn busy_lock_is_waited_for_as_long_as_is_said() {
 }
 
 #[test]
-fn several_hold_a_shared_or_limited_lock() {
+fn read_lock_and_semaphore_admit_several_commands() {
     let place = Place::shared();
     let inside = |options: &str, then: &str| {
         code(&mut place.run(options, &format!("distlock run -n {then} $K -- true")))
@@ -349,7 +349,7 @@ fn now() -> Duration {
 }
 
 #[test]
-fn command_is_told_and_then_killed_before_the_lease_ends() {
+fn command_is_signalled_and_then_killed_before_the_lease_ends() {
     let place = Place::alone();
     let mut run = Running::start(&mut place.run("--lease 9s --status status", STUBBORN));
     place.wait_for("last");

@@ -158,7 +158,7 @@ fn wrong_arguments_get_no_wrong_tip_and_run_nothing() {
 }
 
 #[test]
-fn command_is_told_when_the_terminal_of_our_session_hangs_up() {
+fn command_gets_sighup_when_the_terminal_of_our_session_hangs_up() {
     let place = Place::shared();
     let (terminal, other_end) = open().unwrap();
     let script = "trap 'echo hup >> told; exit 3' HUP; echo > up; while :; do sleep 0.02; done";

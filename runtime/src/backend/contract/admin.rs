@@ -16,8 +16,8 @@ on_every_store! {
     a_look_shows_no_foreign_value: Admin ForeignValues,
     a_replaced_owner_has_lost_the_lock: Admin,
     a_replacement_has_a_lease_of_its_own: Admin Leases,
-    a_shared_lock_is_taken_from_all_where_nobody_is_named: Admin Groups,
-    a_shared_lock_shows_all_who_hold_it: Admin Groups Listing,
+    replacing_without_naming_an_owner_removes_all_readers: Admin Groups,
+    a_read_lock_lists_all_its_holders: Admin Groups Listing,
     a_store_says_that_operators_can_look_at_its_locks: Admin,
     a_store_says_why_nobody_can_look_at_its_locks: !Admin,
     an_owner_is_replaced_once: Admin,
@@ -243,7 +243,7 @@ async fn a_client_hears_that_an_owner_was_replaced(store: &dyn TestStore) {
     }
 }
 
-async fn a_shared_lock_shows_all_who_hold_it(store: &dyn TestStore) {
+async fn a_read_lock_lists_all_its_holders(store: &dyn TestStore) {
     let admin = admin(store).await;
     let [first, second, third] = share(&*admin, "k").await.map(|lock| lock.owner);
     let seen = admin.look(&"k".into(), 2).await.unwrap().holders;
@@ -284,7 +284,7 @@ async fn one_of_those_who_share_a_lock_is_replaced(store: &dyn TestStore) {
     assert_eq!(renewed, [Renewed::Renewed, Renewed::Taken, Renewed::Renewed]);
 }
 
-async fn a_shared_lock_is_taken_from_all_where_nobody_is_named(store: &dyn TestStore) {
+async fn replacing_without_naming_an_owner_removes_all_readers(store: &dyn TestStore) {
     let admin = admin(store).await;
     let [first, ..] = share(&*admin, "k").await;
     let new = lock("k", &owner(4));

@@ -18,7 +18,7 @@ on_every_store! {
     a_writer_learns_when_the_last_place_ends: Groups Queue,
     many_expired_places_keep_nobody_out: Groups Leases,
     requests_of_one_moment_keep_to_the_limits: Groups,
-    those_behind_one_who_gives_up_join_a_lone_holder: Groups Queue,
+    waiters_join_a_lone_holder_when_the_waiter_ahead_gives_up: Groups Queue,
 }
 
 /// How many of `locks` are granted, if all are asked for at the same moment.
@@ -66,7 +66,7 @@ async fn a_lone_holder_keeps_its_lease_when_a_second_one_comes(store: &dyn TestS
     assert!(!is_in(contender.channel(), &among(3, 0)).await);
 }
 
-async fn those_behind_one_who_gives_up_join_a_lone_holder(store: &dyn TestStore) {
+async fn waiters_join_a_lone_holder_when_the_waiter_ahead_gives_up(store: &dyn TestStore) {
     let contender = store.contender().await;
     let (lone, writer, reader) = (among(1, 0), lock("k", "writer"), among(2, 0));
     hold(contender.channel(), &lone).await;

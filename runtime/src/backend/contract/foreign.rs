@@ -8,7 +8,7 @@ on_every_store! {
     a_foreign_text_with_a_ttl_is_a_holder: ForeignValues,
     a_foreign_text_without_ttl_is_no_lock: ForeignValues,
     a_value_of_another_type_is_no_lock: ForeignValues,
-    what_is_no_lock_is_none_for_shared_and_limited_holders: ForeignValues Groups,
+    a_foreign_value_is_reported_to_read_locks_and_semaphores: ForeignValues Groups,
     what_is_no_lock_is_neither_renewed_nor_released: ForeignValues,
 }
 
@@ -60,7 +60,7 @@ async fn what_is_no_lock_is_neither_renewed_nor_released(store: &dyn TestStore) 
     assert_eq!(kind_of(channel.issue_token(&list, Some(LEASE)).await), StoreErrorKind::Foreign);
 }
 
-async fn what_is_no_lock_is_none_for_shared_and_limited_holders(store: &dyn TestStore) {
+async fn a_foreign_value_is_reported_to_read_locks_and_semaphores(store: &dyn TestStore) {
     let contender = store.contender().await;
     let channel = contender.channel();
     for ours in [among(1, 0), among(2, 2)] {

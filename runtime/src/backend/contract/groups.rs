@@ -16,7 +16,7 @@ on_every_store! {
     nothing_of_a_group_stays_behind: Groups,
     one_who_waits_to_be_alone_is_not_overtaken: Groups Queue,
     the_same_owner_is_in_once: Groups,
-    those_behind_one_who_gives_up_come_in: Groups Queue,
+    waiters_join_the_group_when_the_waiter_ahead_gives_up: Groups Queue,
     who_gets_the_whole_lock_lets_the_others_in: Groups Queue,
 }
 
@@ -140,7 +140,7 @@ async fn one_who_waits_to_be_alone_is_not_overtaken(store: &dyn TestStore) {
     assert_eq!(contender.channel().release(&alone, CLAIM).await.unwrap(), granted_to(&late));
 }
 
-async fn those_behind_one_who_gives_up_come_in(store: &dyn TestStore) {
+async fn waiters_join_the_group_when_the_waiter_ahead_gives_up(store: &dyn TestStore) {
     let contender = store.contender().await;
     let [inside, second, third] = [1, 2, 3].map(|number| among(number, 0));
     let alone = lock("k", "alone");

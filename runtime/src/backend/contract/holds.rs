@@ -19,7 +19,7 @@ on_every_store! {
     a_renewal_shortens_a_lease_if_it_says_so: Leases,
     a_renewal_that_shortens_to_an_instant_reports_no_loss: Leases,
     a_request_does_nothing_before_it_is_polled,
-    an_inspection_tells_owner_and_time,
+    an_inspection_returns_the_owner_and_the_remaining_lease,
     any_key_works,
     every_way_a_release_can_go,
 }
@@ -123,7 +123,7 @@ async fn every_way_a_release_can_go(store: &dyn TestStore) {
     assert_eq!(release(&ours).await, Released::Gone);
 }
 
-async fn an_inspection_tells_owner_and_time(store: &dyn TestStore) {
+async fn an_inspection_returns_the_owner_and_the_remaining_lease(store: &dyn TestStore) {
     let channel = store.channel().await;
     let key: Arc<str> = "k".into();
     assert_eq!(channel.inspect(&key).await.unwrap(), None);

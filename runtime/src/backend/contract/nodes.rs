@@ -5,18 +5,18 @@ use crate::backend::{Freed, Issued};
 
 on_every_store! {
     a_counter_is_raised_by_the_owner_only_and_never_lowered: Node,
-    a_node_frees_a_lock_and_tells_nobody: Node Queue,
+    a_node_frees_a_lock_and_notifies_nobody: Node Queue,
     a_round_has_its_contenders_place: Node,
     another_store_says_that_it_cannot_be_a_node: !Node,
-    the_first_two_in_line_are_told_of_a_free_lock: Node Queue,
-    a_contender_out_of_reach_is_not_told_of_a_free_lock: Node Queue,
+    the_first_two_contenders_are_notified_of_a_free_lock: Node Queue,
+    an_unreachable_contender_is_not_notified_of_a_free_lock: Node Queue,
 }
 
 async fn another_store_says_that_it_cannot_be_a_node(store: &dyn TestStore) {
     assert!(store.channel().await.into_node().is_none());
 }
 
-async fn a_node_frees_a_lock_and_tells_nobody(store: &dyn TestStore) {
+async fn a_node_frees_a_lock_and_notifies_nobody(store: &dyn TestStore) {
     let contender = store.contender().await;
     let [holder, waits] = ["holder", "waits"].map(|owner| lock("k", owner));
     hold(&*contender.channel, &holder).await;
@@ -49,7 +49,7 @@ async fn a_round_has_its_contenders_place(store: &dyn TestStore) {
     assert!(store.is_empty());
 }
 
-async fn the_first_two_in_line_are_told_of_a_free_lock(store: &dyn TestStore) {
+async fn the_first_two_contenders_are_notified_of_a_free_lock(store: &dyn TestStore) {
     let [first, second] = [store.contender().await, store.contender().await];
     let [holder, a, b, c] = ["holder", "a", "b", "c"].map(|owner| lock("k", owner));
     assert!(!first.node().wake(&a.key, CLAIM).await.unwrap());
@@ -66,7 +66,7 @@ async fn the_first_two_in_line_are_told_of_a_free_lock(store: &dyn TestStore) {
     assert_eq!(store.get("k"), None);
 }
 
-async fn a_contender_out_of_reach_is_not_told_of_a_free_lock(store: &dyn TestStore) {
+async fn an_unreachable_contender_is_not_notified_of_a_free_lock(store: &dyn TestStore) {
     let [away, here] = [store.contender().await, store.contender().await];
     let [holder, a, b] = ["holder", "a", "b"].map(|owner| lock("k", owner));
     hold(&*here.channel, &holder).await;

@@ -21,10 +21,10 @@ on_every_store! {
     an_owner_with_a_place_leaves_it_with_the_lock: Queue Node,
     contenders_get_the_lock_in_order: Queue,
     many_contenders_all_get_their_turn: Queue,
-    only_the_one_concerned_is_told: Queue,
-    the_contender_after_the_next_is_told_of_the_claim: Queue Claims,
+    a_grant_notifies_no_unrelated_contender: Queue,
+    the_contender_after_the_next_is_notified_of_the_claim: Queue Claims,
     with_nobody_in_reach_the_first_one_gets_the_lock: Queue Messages,
-    a_contender_out_of_reach_is_passed_over_and_keeps_its_place: Queue Claims,
+    an_unreachable_contender_is_skipped_and_keeps_its_place: Queue Claims,
 }
 
 /// Without a TTL, only an owner string counts as a lock.
@@ -191,7 +191,7 @@ async fn a_grant_lasts_for_the_claim(store: &dyn TestStore) {
     assert_eq!(contender.contend(&late).await, Contended::Granted);
 }
 
-async fn a_contender_out_of_reach_is_passed_over_and_keeps_its_place(store: &dyn TestStore) {
+async fn an_unreachable_contender_is_skipped_and_keeps_its_place(store: &dyn TestStore) {
     let (away, here) = (store.contender().await, store.contender().await);
     let [holder, first, second] = ["holder", "first", "second"].map(|owner| lock("k", owner));
     hold(&*here.channel, &holder).await;
@@ -223,7 +223,7 @@ async fn with_nobody_in_reach_the_first_one_gets_the_lock(store: &dyn TestStore)
     assert_eq!(channel.release(&queued[0], CLAIM).await.unwrap(), granted_to(&queued[1]));
 }
 
-async fn the_contender_after_the_next_is_told_of_the_claim(store: &dyn TestStore) {
+async fn the_contender_after_the_next_is_notified_of_the_claim(store: &dyn TestStore) {
     let [next, after] = [store.contender().await, store.contender().await];
     let [holder, first, second] = ["holder", "first", "second"].map(|owner| lock("k", owner));
     hold(&*next.channel, &holder).await;
@@ -233,7 +233,7 @@ async fn the_contender_after_the_next_is_told_of_the_claim(store: &dyn TestStore
     after.hears(Heard::next(&second)).await;
 }
 
-async fn only_the_one_concerned_is_told(store: &dyn TestStore) {
+async fn a_grant_notifies_no_unrelated_contender(store: &dyn TestStore) {
     let [next, other] = [store.contender().await, store.contender().await];
     let [holder, first] = ["holder", "first"].map(|owner| lock("k", owner));
     hold(&*next.channel, &holder).await;

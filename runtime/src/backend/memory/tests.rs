@@ -77,7 +77,7 @@ fn queues_that_expired_unseen_do_not_stay() {
 }
 
 #[test]
-fn a_listener_may_ask_the_store_when_it_is_told() {
+fn a_listener_may_call_the_store_during_a_notification() {
     struct Curious(MemoryStore, OnceLock<Option<String>>);
 
     impl Events for Curious {

@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_file_tells_the_version() {
+    fn the_last_file_sets_the_current_version() {
         assert!(FILES[6].contains(&format!("AS $$ SELECT {VERSION}; $$")));
     }
 }

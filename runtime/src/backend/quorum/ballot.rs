@@ -290,7 +290,7 @@ mod tests {
     /// lost sets, lost replies, the end of the ballot, deletes and clock ticks. Whenever the client
     /// considers the delete settled, the value must be gone for good.
     #[test]
-    fn nothing_stands_where_nothing_is_owed_in_every_order() {
+    fn a_node_keeps_no_value_once_no_release_is_owed_in_any_order_of_events() {
         let mut seen = std::collections::HashSet::new();
         let mut open = vec![Path::default()];
         while let Some(path) = open.pop() {

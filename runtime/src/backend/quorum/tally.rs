@@ -322,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn a_renewal_is_told_by_more_than_half_and_else_unknown() {
+    fn a_renewal_is_decided_by_a_majority_or_else_unknown() {
         let kinds = [
             Some(Renewed::Renewed),
             Some(Renewed::Gone),
@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn a_release_is_told_by_more_than_half_and_else_unknown() {
+    fn a_release_is_decided_by_a_majority_or_else_unknown() {
         let kinds = [
             Some(Released::Freed),
             Some(Released::Gone),

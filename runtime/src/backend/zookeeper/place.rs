@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_tells_its_owner_and_its_place() {
+    fn the_name_of_a_node_encodes_its_owner_and_its_place() {
         let owners = ["web-1.example:7/0af3", "a#b", "..", "日本 /x", "a"];
         let names = (0..).zip(owners).map(|(at, owner)| format!("{}{:010}", prefix(owner), 9 - at));
         let queue = queue(names.chain(["a note of somebody".to_owned()]).collect());

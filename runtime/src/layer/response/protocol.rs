@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_content_type_tells_the_protocol() {
+    fn the_content_type_determines_the_protocol() {
         let is_grpc = |text: &'static str| {
             let headers = [(CONTENT_TYPE, HeaderValue::from_static(text))].into_iter().collect();
             matches!(Protocol::of(&headers), Protocol::Grpc { .. })

@@ -188,7 +188,7 @@ fn overloaded_key_skips_only_those_who_would_waste_the_lock() {
 /// More callers than places, in both processes.
 #[test]
 #[cfg_attr(not(feature = "__slow"), ignore = "needs --features slow")]
-fn processes_take_turns_on_the_places_of_a_limited_lock() {
+fn processes_take_turns_on_the_permits_of_a_semaphore() {
     let five = lined_up(3, [3, 2], [&[Limited(2)]; 2]);
     explore(five, &[five.drops(1), five.stalls(1)]);
 }

@@ -151,7 +151,7 @@ fn release_that_got_no_answer_is_sent_again_when_the_store_is_back() {
 }
 
 #[test]
-fn late_answer_tells_nothing_of_the_time_after_its_send() {
+fn late_reply_proves_nothing_about_the_time_after_its_request() {
     let mut releases = uncertain();
     let id = sent(&mut releases, Timestamp::ZERO).unwrap();
 

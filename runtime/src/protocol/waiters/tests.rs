@@ -66,7 +66,7 @@ impl Wake for CountingWaker {
 }
 
 #[test]
-fn waiter_that_looks_just_after_its_offer_ended_is_told_to_look_again() {
+fn waiter_that_is_polled_just_after_its_offer_ended_is_woken_again() {
     let mut waiters = waiters();
     let lock = Lock::new("stock:lock:7".into(), "test/first".into());
     assert!(matches!(waiters.enter(&lock.key, SETTINGS, Waker::noop()), Admission::Try(_)));

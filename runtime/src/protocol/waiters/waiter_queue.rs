@@ -348,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn caller_with_an_earlier_ticket_stands_further_ahead() {
+    fn caller_with_an_earlier_ticket_is_queued_further_ahead() {
         let queue = queue([1, 3, 4, 2, 0]);
 
         assert_eq!(tickets(&queue), [0, 1, 2, 3, 4]);

@@ -14,7 +14,7 @@ async fn cart(client: &LockClient, keys: [LockKey; 2]) -> Result<bool, LockError
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
-async fn no_body_runs_unlocked_beside_a_holder_on_a_healthy_shard() {
+async fn no_function_runs_unlocked_beside_a_holder_on_a_healthy_shard() {
     let cluster = Cluster::planned(Plan { proxies: true, ..Plan::default() });
     let (client, other) = (client(&cluster), client(&cluster));
     let healthy = cluster.key_at(1, "m");

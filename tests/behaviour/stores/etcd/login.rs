@@ -96,7 +96,7 @@ fn run_script(etcd: &Etcd, user: Option<&str>, script: &str) -> Result<String, S
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn client_that_only_looks_needs_no_right_to_write() {
+async fn inspecting_a_lock_needs_no_write_permission() {
     let etcd = with_users(&[]).await;
     let range = format!(r#""key":"{}","range_end":"{}""#, coded("distlock/"), coded("distlock0"));
     for (path, body) in [

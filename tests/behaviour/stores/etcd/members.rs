@@ -12,7 +12,7 @@ use crate::access::tls::Authority;
 use crate::common::{LONG, LockText, PAST_ONE_LEASE, RENEWED, literal, ms};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn learner_in_the_url_is_passed_over() {
+async fn learner_in_the_url_is_skipped() {
     let mut etcd = Etcd::start(&[]).await;
     let learner = etcd.add_learner().await;
 
@@ -25,7 +25,7 @@ async fn learner_in_the_url_is_passed_over() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn member_with_a_bad_certificate_is_passed_over() {
+async fn member_with_a_bad_certificate_is_skipped() {
     let (authority, folder) = (Authority::new("ours"), server_folder());
     let identity = authority.issue(&["127.0.0.1"]);
     let [certificate, key] =
@@ -54,7 +54,7 @@ async fn member_with_a_bad_certificate_is_passed_over() {
 
 /// A client signs in once for all members, so a sign-in that hangs would hold up the others.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn silent_member_is_passed_over_by_a_client_that_signs_in() {
+async fn silent_member_is_skipped_by_a_client_that_signs_in() {
     let etcd = with_users(&[]).await;
     let silent = Proxy::blind(etcd.address(0));
     silent.blackhole();

@@ -56,7 +56,7 @@ fn child() {
 }
 
 #[tokio::test]
-async fn frozen_holder_loses_its_lock_after_the_lease_and_is_told() {
+async fn frozen_holder_loses_its_lock_after_the_lease_and_is_notified() {
     let (etcd, key, folder) = (Etcd::shared(), unique_key("frozen"), TempDir::new().unwrap());
     let begun = folder.path().join("begun");
     let orders =
@@ -74,7 +74,7 @@ async fn frozen_holder_loses_its_lock_after_the_lease_and_is_told() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn holder_hears_at_once_that_its_key_is_gone() {
+async fn holder_hears_immediately_that_its_key_is_gone() {
     let (etcd, key) = (Etcd::start(&[]).await, unique_key("gone"));
     let client = client(etcd.url());
     // The first renewal comes after 20 seconds.
@@ -95,7 +95,7 @@ async fn holder_hears_at_once_that_its_key_is_gone() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn lock_that_is_older_than_the_history_is_handed_over_at_once() {
+async fn lock_that_is_older_than_the_history_is_handed_over_immediately() {
     let (etcd, key) = (Etcd::start(&[]).await, unique_key("compacted"));
     let (holder, other) = (unpolled(patient(etcd.url())), unpolled(patient(etcd.url())));
     let guard = holder.on(&key).lease(LONG).acquire().await.unwrap();
@@ -240,7 +240,7 @@ async fn client_whose_login_has_lapsed_releases_and_waits_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn login_that_is_not_enough_is_refused_at_once_with_the_remedy() {
+async fn insufficient_credentials_are_refused_immediately_with_the_remedy() {
     let etcd = with_users(&[]).await;
     for (login, remedy) in [
         ("", "etcd://user:password@host/"),

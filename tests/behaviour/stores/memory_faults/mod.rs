@@ -22,7 +22,7 @@ fn page_prints_the_tests_that_run() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn lost_lock_is_known_and_passes_on_at_once() {
+async fn lost_lock_is_noticed_and_handed_over_immediately() {
     let store = MemoryStore::new();
     let holder = client(&store).lock(LockKey::literal(KEY)).acquire().await.unwrap();
     let waiter = tokio::spawn(client(&store).lock(LockKey::literal(KEY)).acquire());

@@ -46,7 +46,7 @@ async fn dead_connection_is_replaced_however_early_the_callers_leave() {
 /// A periodic job meets this: its runtime was not being polled when the server closed the idle
 /// connection.
 #[test]
-fn single_try_is_not_spent_on_a_connection_that_ended_while_idle() {
+fn try_lock_is_not_spent_on_a_connection_that_ended_while_idle() {
     let runtime = Builder::new_current_thread().enable_all().build().unwrap();
     let scene = Scene::new();
     let client = scene.patient().build().unwrap();

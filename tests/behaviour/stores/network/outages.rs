@@ -87,7 +87,7 @@ async fn client_whose_calls_do_not_wait_can_connect() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn outage_shorter_than_the_wait_is_outwaited() {
+async fn call_is_retried_through_an_outage_shorter_than_its_wait() {
     for connected in [false, true] {
         let scene = Scene::new();
         let client =
@@ -109,7 +109,7 @@ async fn outage_shorter_than_the_wait_is_outwaited() {
 
 /// Nobody has the lock, so no call may report a holder.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tries_side_by_side_in_an_outage_all_tell_of_it() {
+async fn concurrent_try_locks_all_report_an_outage() {
     let scene = Scene::new();
     let client = scene.client().await;
     scene.proxy.blackhole();

@@ -9,7 +9,7 @@ use crate::common::{Inside, LONG, LockText, SLACK, SOON, ms, queued_at};
 
 /// A waiting call retries past transient errors; a single try reports them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn refusals_that_pass_are_outwaited() {
+async fn transient_errors_are_retried() {
     let scene = Scene::new();
     let client = scene.warm(scene.patient()).await;
     for answer in [
@@ -47,7 +47,7 @@ async fn refusals_that_pass_are_outwaited() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn server_that_takes_no_writes_is_told_without_a_storm() {
+async fn server_that_refuses_writes_fails_the_call_without_a_retry_storm() {
     let scene = Scene::new();
     let client = scene.warm(scene.patient()).await;
     let mut connection = scene.server.connection().await;

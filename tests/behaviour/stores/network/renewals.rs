@@ -203,7 +203,7 @@ async fn hold_outlasts_a_dead_connection() {
 /// The holder is cut off for longer than its lease: its body is dropped before anybody else can have
 /// the lock.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn body_is_dropped_before_the_key_can_expire() {
+async fn locked_function_is_dropped_before_the_key_can_expire() {
     let scene = Scene::new();
     let client = scene.client().await;
     let (inside, lease) = (Inside::default(), ms(3_000));

@@ -96,7 +96,7 @@ async fn time_out_names_the_holder_that_the_try_has_found() {
 
 /// A token that comes later than the lease ends is of no use: the lock is taken again, within `wait`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn slow_token_does_not_let_a_body_start_on_a_lapsed_lock() {
+async fn slow_token_does_not_let_a_locked_function_start_on_a_lapsed_lock() {
     let scene = Scene::new();
     let client = scene.builder().response_timeout(LONG).wait(LONG).build().unwrap();
     let guard = scene.direct().on(&scene.key).acquire().await.unwrap();
@@ -257,7 +257,7 @@ async fn waiter_is_woken_though_the_release_within_a_min_hold_was_dropped_halfwa
 }
 
 #[tokio::test]
-async fn reply_behind_an_unexpected_one_does_not_count() {
+async fn reply_that_follows_an_unexpected_reply_is_discarded() {
     let scene = Scene::new();
     let client = scene.patient().connect().await.unwrap();
     let lock = async |key| client.on(key).acquire().await.unwrap();

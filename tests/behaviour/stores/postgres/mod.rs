@@ -128,7 +128,7 @@ async fn a_process_that_is_frozen_in_the_middle_of_a_step_holds_nobody_up() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bodies_never_overlap_while_processes_freeze_and_die() {
+async fn critical_sections_never_overlap_while_processes_freeze_and_die() {
     let server = PostgresServer::shared();
     let url = server.url("postgres");
     client(&url).await;

@@ -48,7 +48,7 @@ async fn role_that_may_read_all_data_looks_and_changes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn role_that_may_read_all_data_takes_locks_once_it_is_given_the_right() {
+async fn role_that_may_read_all_data_takes_locks_once_it_is_given_the_permission() {
     let server = PostgresServer::shared();
     for (role, grant) in [
         ("named", "GRANT USAGE ON SCHEMA distlock TO named"),

@@ -118,7 +118,7 @@ async fn an_only_host_is_refused_if_it_becomes_read_only_but_not_if_it_always_wa
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_silent_first_host_is_passed_over() {
+async fn a_silent_first_host_is_skipped() {
     let server = PostgresServer::shared();
     let database = new_database(&server).await;
     let silent = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();

@@ -146,7 +146,7 @@ async fn a_locked_row_costs_only_its_own_hold() {
 }
 
 #[tokio::test]
-async fn a_key_that_no_index_takes_is_refused_at_once() {
+async fn a_key_too_long_for_the_index_is_refused_immediately() {
     let server = PostgresServer::shared();
     let url = server.url(&new_database(&server).await);
     let locks = patient(&url).max_key_bytes(10_000).build().unwrap();

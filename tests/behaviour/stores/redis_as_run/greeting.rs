@@ -15,7 +15,7 @@ const NOT_NOW: [&str; 3] = [
 ];
 
 #[tokio::test]
-async fn reply_that_means_not_now_is_outwaited() {
+async fn transient_error_in_the_handshake_is_retried() {
     let with_hello = RedisServer::with_arguments(&["--requirepass", "sesame"]);
     let without =
         RedisServer::with_arguments(&["--requirepass", "sesame", "--rename-command", "HELLO", ""]);
@@ -33,7 +33,7 @@ async fn reply_that_means_not_now_is_outwaited() {
 }
 
 #[tokio::test]
-async fn rights_are_checked_also_if_the_server_is_busy_at_first() {
+async fn permissions_are_checked_also_if_the_server_is_busy_at_first() {
     let server = RedisServer::start();
     server.run::<()>(&["ACL", "SETUSER", "app", "on", ">sesame", "~*", "&*", "+@all", "-del"]);
     for reply in &NOT_NOW[..2] {
@@ -48,7 +48,7 @@ async fn rights_are_checked_also_if_the_server_is_busy_at_first() {
 }
 
 #[tokio::test]
-async fn reply_that_means_never_is_told_at_connect() {
+async fn permanent_error_in_the_handshake_fails_connect() {
     let plain = RedisServer::start();
     let no_scripts = RedisServer::with_arguments(&[
         "--rename-command",

@@ -15,9 +15,9 @@ mod other_messages;
 mod other_routes;
 mod proxies;
 mod real_products;
-mod rehearsal;
 mod renamed_commands;
-mod repeated_rehearsals;
+mod repeated_self_tests;
+mod self_test;
 mod urls;
 
 /// Takes a lock, and returns what `look` sees of its key meanwhile.

@@ -49,7 +49,7 @@ async fn locks_of_redisson_go_key_by_key_through_a_proxy() {
 }
 
 #[tokio::test]
-async fn shared_locks_hold_through_a_proxy_and_pass_to_a_waiter() {
+async fn read_locks_hold_through_a_proxy_and_pass_to_a_waiter() {
     let proxy = ShardingProxy::start(Keyless::HangsUp, None);
     let [readers, writer] =
         [(); 2].map(|()| patient(format!("redis://{}", proxy.address())).build().unwrap());

@@ -46,13 +46,13 @@ async fn bodies_never_overlap(url: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs Kvrocks: ./tests/run --server kvrocks"]
-async fn bodies_never_overlap_on_kvrocks() {
+async fn critical_sections_never_overlap_on_kvrocks() {
     bodies_never_overlap(&CompatibleServer::kvrocks().url()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs twemproxy: ./tests/run --server twemproxy"]
-async fn bodies_never_overlap_through_twemproxy() {
+async fn critical_sections_never_overlap_through_twemproxy() {
     bodies_never_overlap(&CompatibleServer::twemproxy().url()).await;
 }
 

@@ -69,7 +69,7 @@ fn what_cannot_be_meant_is_refused_with_the_remedy() {
 }
 
 #[test]
-fn wish_for_tls_under_any_name_is_refused_on_a_plain_line() {
+fn tls_parameter_under_any_name_is_refused_without_a_tls_scheme() {
     for start in [
         "redis://:sesame@h",
         "redisson+redis://h",
@@ -148,7 +148,7 @@ async fn valkey_is_another_name_for_redis() {
 }
 
 #[tokio::test]
-async fn user_is_the_one_in_the_url_wherever_it_stands() {
+async fn user_is_read_from_any_position_in_the_url() {
     let folder = testkit::server_folder();
     let socket = folder.path().join("socket").display().to_string();
     let server = RedisServer::with_arguments(&["--unixsocket", &socket]);

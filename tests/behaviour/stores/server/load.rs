@@ -10,7 +10,7 @@ use crate::common::{LONG, LockText, RENEWED, SOON, WOKEN, calls_wait, ms, queued
 
 /// No lock has a thread of its own, and none is lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sixty_long_bodies_cost_one_thread_and_few_commands() {
+async fn sixty_long_locked_functions_cost_one_thread_and_few_commands() {
     let server = RedisServer::start();
     let client = builder(&server).lease(RENEWED).build().unwrap();
     let keys: Vec<_> = (0..60).map(|_| unique_key("sixty")).collect();
@@ -35,7 +35,7 @@ async fn sixty_long_bodies_cost_one_thread_and_few_commands() {
 
 /// The body goes from thread to thread.
 #[tokio::test(flavor = "multi_thread", worker_threads = 8)]
-async fn body_that_changes_threads_releases() {
+async fn locked_function_that_changes_threads_releases_its_lock() {
     let server = RedisServer::shared();
     let client = patient(server.url()).build().unwrap();
     let key = unique_key("threads");

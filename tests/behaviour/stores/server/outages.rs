@@ -9,7 +9,7 @@ use crate::common::{Inside, LONG, LockText, SLACK, SOON, ms, queued_at, unpolled
 
 /// Redis is down before the call, and goes down between two calls.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn body_does_not_run_while_redis_is_down() {
+async fn locked_function_does_not_run_while_redis_is_down() {
     let server = RedisServer::start();
     let (client, inside) = (builder(&server).build().unwrap(), Inside::default());
     let call = |wait| client.on("down").wait(wait).run(|_| async { drop(inside.enter()) });

@@ -8,7 +8,7 @@ use super::{builder, run};
 use crate::common::{LONG, LockText, SOON, WOKEN, ms, queued_at, unpolled};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn wrong_password_is_told_at_once() {
+async fn wrong_password_fails_the_call_immediately() {
     let server = RedisServer::with_arguments(&["--requirepass", "secret"]);
     let url = |password: &str| format!("redis://:{password}@{}/", server.address());
     for url in [server.url(), url("wrong")] {
@@ -28,7 +28,7 @@ async fn wrong_password_is_told_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn password_that_changes_at_run_time_is_told_without_a_storm_and_recovered_from() {
+async fn changed_password_fails_calls_without_a_retry_storm_and_is_recovered_from() {
     let server = RedisServer::start();
     let client = builder(&server).build().unwrap();
     let guard = client.on("changed").lease(ms(1_500)).acquire().await.unwrap();

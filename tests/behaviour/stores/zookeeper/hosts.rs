@@ -17,7 +17,7 @@ pub(super) fn two_hosts() -> ([Proxy; 2], String) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn new_client_passes_over_a_silent_host() {
+async fn new_client_skips_a_silent_host() {
     let ([silent, _other], url) = two_hosts();
     silent.blackhole();
 

@@ -11,7 +11,7 @@ use crate::backend::{Backend, Issued, Released, Renewal, Renewed, Replaced, Stor
 const MANUAL: &str = include_str!("../../../../docs/mysql.md");
 
 #[tokio::test]
-async fn many_instances_make_the_tables_at_once() {
+async fn many_instances_create_the_tables_concurrently() {
     for _ in 0..5 {
         let database = Database::empty();
         let instances = (0..10).map(|_| {
@@ -136,7 +136,7 @@ async fn rows_of_old_keys_go_away_by_themselves() {
 
 /// Checks in the server's query log that neither keys nor owners appear as plain text.
 #[tokio::test]
-async fn no_text_of_a_caller_stands_in_a_statement() {
+async fn keys_and_owners_never_appear_verbatim_in_a_statement() {
     let database = Database::new();
     use_everything(&database).await.unwrap();
     let channel = database.backend().open().await.unwrap();

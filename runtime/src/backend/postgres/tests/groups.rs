@@ -89,7 +89,7 @@ fn no_call_reads_all_holders() {
 }
 
 #[tokio::test]
-async fn a_holder_that_is_deleted_by_hand_leaves_room_once_the_count_has_expired() {
+async fn a_manually_deleted_holder_frees_its_permit_once_the_count_has_expired() {
     let database = Database::new();
     let channel = database.backend().open().await.unwrap();
     let [first, second, third] = [1, 2, 3].map(|number| member("k", number, 2));

@@ -28,7 +28,7 @@ fn as_user(name: &str, database: &Database) -> Arc<dyn Backend> {
 }
 
 #[tokio::test]
-async fn a_user_needs_the_documented_right_alone() {
+async fn a_user_needs_only_the_documented_permission() {
     let server = Arc::new(PostgresServer::start());
     query(&server.url("postgres"), "CREATE DATABASE shop");
     let database = Database { url: server.url("shop"), pooled_url: None, server };

@@ -11,7 +11,7 @@ use crate::backend::{Acquired, Issued, Released};
 
 /// Distinct keys stay distinct, whatever the database's collation and encoding.
 #[tokio::test]
-async fn keys_are_told_apart_in_any_database() {
+async fn keys_stay_distinct_under_any_collation_and_encoding() {
     for options in ["ENCODING 'SQL_ASCII'", "ENCODING 'LATIN1'", "ENCODING 'UTF8'"] {
         let options = format!("TEMPLATE template0 LOCALE 'C' {options}");
         let database = Database::on(PostgresServer::shared(), &options);

@@ -64,7 +64,7 @@ async fn what_others_set_behind_a_pooler_does_no_harm() {
 }
 
 #[tokio::test]
-async fn many_instances_make_the_tables_at_once() {
+async fn many_instances_create_the_tables_concurrently() {
     for _ in 0..3 {
         let database = Database::empty(PostgresServer::shared(), "");
         let made = (0..10).map(|_| database.backend().migrate());

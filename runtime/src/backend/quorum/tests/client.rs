@@ -112,7 +112,7 @@ async fn split_votes_end() {
 
 /// Carts come far faster than their hot item is sold, so some get it when their `wait` is all but over.
 #[tokio::test(start_paused = true)]
-async fn carts_that_a_hot_key_refuses_are_busy() {
+async fn calls_with_several_keys_report_their_hot_key_as_busy() {
     let nodes = nodes::<3>();
     nodes.iter().for_each(|node| node.all(Fate { to_node: Some(ms(2)), back: Some(ms(2)) }));
     let (client, mut carts) = (client(&nodes), tokio::task::JoinSet::new());

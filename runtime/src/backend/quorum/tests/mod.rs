@@ -132,7 +132,7 @@ async fn places_on_a_node_that_was_silent_go_once_it_is_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_lost_round_was_granted_is_given_back_at_once() {
+async fn grants_of_a_lost_round_are_released_immediately() {
     let nodes = nodes::<3>();
     nodes[1].store.insert_foreign("k", "other/1", Some(LEASE));
     nodes[2].store.insert_foreign("k", "other/1", Some(LEASE));

@@ -56,7 +56,7 @@ impl Events for Woken {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_contender_is_queued_on_the_nodes_of_the_holder_and_told_once_they_are_free() {
+async fn a_contender_is_queued_on_the_nodes_of_the_holder_and_notified_once_they_are_free() {
     let nodes = nodes::<3>();
     let (quorum_a, held) = (quorum(&nodes), lock("k", "a"));
     let a = channel(&quorum_a).await;

@@ -17,7 +17,7 @@ use super::topology::{Address, Topology};
 use crate::backend::redis::command::messages;
 use crate::backend::redis::connection::Connection;
 use crate::backend::redis::connection::open::open;
-use crate::backend::redis::connection::rehearsal::Verdict;
+use crate::backend::redis::connection::self_test::Verdict;
 use crate::backend::redis::connection::state::{ConnectionState, EventHandler};
 use crate::backend::redis::format::LockFormat;
 use crate::backend::redis::server::Trust;

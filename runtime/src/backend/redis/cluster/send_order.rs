@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_takes_a_lock_is_not_sent_behind_what_gives_it_back() {
+    async fn an_acquire_is_not_sent_after_its_release() {
         let order = SendOrder::new();
         let first = order.position("ours", Role::Takes).late();
         assert_eq!(first.send(async { 1 }).await, Some(1));

@@ -151,7 +151,7 @@ async fn a_lost_connection_ends_the_channel_but_not_the_other_connections() {
 }
 
 #[tokio::test]
-async fn an_acquire_that_waits_for_its_node_is_not_sent_behind_its_release() {
+async fn an_acquire_that_waits_for_its_node_is_not_sent_after_its_release() {
     let cluster = Visit::begin();
     let backend = cluster.backend();
     let channel = backend.open().await.unwrap();
@@ -166,7 +166,7 @@ async fn an_acquire_that_waits_for_its_node_is_not_sent_behind_its_release() {
 }
 
 #[tokio::test]
-async fn a_subscription_whose_slot_moves_away_is_told_as_an_interruption() {
+async fn a_subscription_whose_slot_moves_away_reports_an_interruption() {
     let cluster = Visit::of_new_cluster();
     let backend = Arc::new(cluster.backend());
     let mut contender = Contender::on(Arc::clone(&backend) as _).await;
@@ -283,7 +283,7 @@ fn documented_permissions() -> Vec<Vec<&'static str>> {
 }
 
 #[tokio::test]
-async fn a_single_server_is_told_from_a_cluster_both_ways() {
+async fn a_url_that_confuses_a_single_server_and_a_cluster_is_refused() {
     let server = RedisServer::start();
     let config = cluster_from_url(&format!("redis-cluster://{}", server.address())).unwrap();
     let error = ClusterBackend::new(config).open().await.unwrap_err();
@@ -299,7 +299,7 @@ async fn a_single_server_is_told_from_a_cluster_both_ways() {
 }
 
 #[tokio::test]
-async fn a_wrong_password_is_refused_at_once() {
+async fn a_wrong_password_is_refused_immediately() {
     let cluster = Visit::begin();
     let url = cluster.url().replace("://", "://nobody:secret@");
     let backend = ClusterBackend::new(cluster_from_url(&url).unwrap());

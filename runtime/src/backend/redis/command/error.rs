@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_right_is_named() {
+    fn a_missing_permission_is_named() {
         for (answer, remedy) in [
             ("NOPERM this user has no permissions to run the 'eval' command", "grant +eval ("),
             ("NOPERM User app has no permissions to run the 'evalsha' command", "grant +evalsha ("),

@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replacement_is_told_of_any_key() {
+    fn a_replacement_message_can_carry_any_key() {
         let message = replaced("a\nb\n");
         assert_eq!(parse(message.as_bytes()), Some(Message::Replaced { key: "a\nb\n" }));
     }

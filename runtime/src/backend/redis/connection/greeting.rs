@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn every_policy_that_takes_keys_with_a_ttl_is_told() {
+    fn every_policy_that_evicts_keys_with_a_ttl_is_reported() {
         for (policy, evicts) in [
             ("noeviction", false),
             ("allkeys-lru", true),

@@ -13,7 +13,7 @@ use redis::{Cmd, Pipeline, RedisError, Value};
 use super::dial::{DEFAULT_USER, Dialect, Dialed};
 use super::greeting::{Greeting, evicting_policy, has_writable_replicas};
 use super::permissions::{self, Permissions};
-use super::rehearsal::{self, Verdict};
+use super::self_test::{self, Verdict};
 use super::sharding;
 use crate::backend::redis::command::{error, script};
 use crate::backend::redis::found::FoundServer;
@@ -198,7 +198,7 @@ async fn finish_rehearsal(
     };
     // The slots of a node may not be known yet.
     let if_unproven = if server.is_routed { Trust::Untried } else { Trust::Unproven };
-    match rehearsal::judge(server, address, if_unproven, Some(replies.to_vec()), send).await? {
+    match self_test::judge(server, address, if_unproven, Some(replies.to_vec()), send).await? {
         Verdict::Refused(error) => Err(error),
         Verdict::Admitted | Verdict::Postponed(_) | Verdict::Undecided(_) => Ok(()),
     }
@@ -237,7 +237,7 @@ impl Questions {
             asked.eviction = asked.add([redis::cmd("INFO").arg("memory").take()]);
         }
         if is_first && !server.config.settings.is_read_only || server.is_untried() {
-            asked.rehearsal = asked.add(rehearsal::questions(server));
+            asked.rehearsal = asked.add(self_test::questions(server));
         }
         asked
     }

@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_majority_that_is_behind_what_is_known_is_not_enough() {
+    fn an_outdated_majority_is_not_enough() {
         let mut tally = Tally::new(3, 2);
         tally.add(named("old", 1));
         tally.add(named("old", 1));

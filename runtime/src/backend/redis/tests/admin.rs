@@ -13,7 +13,7 @@ fn owner(number: usize) -> String {
 }
 
 #[tokio::test]
-async fn a_list_needs_one_more_right_than_locks_do() {
+async fn a_list_needs_one_more_permission_than_locks_do() {
     let server = RedisServer::start();
     server.run::<()>(&documented("locks"));
     let url = format!("redis://locks:password@{}", server.address());
@@ -38,7 +38,7 @@ async fn a_list_needs_one_more_right_than_locks_do() {
 
 /// Uses the stored format that the manual's page on compatibility describes.
 #[tokio::test]
-async fn several_holders_are_read_and_replaced_as_they_stand() {
+async fn several_holders_are_read_and_replaced_in_the_documented_format() {
     let server = RedisServer::start();
     let admin = admin(server.backend()).await;
     let [first, second, new] = [1, 2, 3].map(|number| format!("{}+3", owner(number)));

@@ -11,7 +11,7 @@ use crate::backend::{Channel, Lock};
 use crate::util::instance::Instance;
 
 #[tokio::test]
-async fn a_refused_port_is_unavailable_at_once() {
+async fn a_refused_port_is_unavailable_immediately() {
     let address = format!("127.0.0.1:{}", closed_port());
     let mut config = config_from_url(&format!("redis://{address}")).unwrap();
     config.settings.connect_timeout = 10 * SLACK;
@@ -97,7 +97,7 @@ async fn a_reply_that_nobody_awaits_ends_the_silence_and_a_message_does_not() {
 }
 
 #[tokio::test]
-async fn a_disconnect_closes_the_channels_and_is_told() {
+async fn a_disconnect_closes_the_channels_and_notifies_the_listener() {
     let server = RedisServer::start();
     let backend = Arc::new(server.backend());
     let commands = backend.open().await.unwrap();
@@ -115,7 +115,7 @@ async fn a_disconnect_closes_the_channels_and_is_told() {
 }
 
 #[tokio::test]
-async fn a_request_in_flight_at_a_disconnect_fails_at_once() {
+async fn a_request_in_flight_at_a_disconnect_fails_immediately() {
     let server = RedisServer::start();
     let channel = server.backend().open().await.unwrap();
     server.pause();

@@ -132,7 +132,7 @@ async fn another_type_where_the_counter_should_be_is_named() {
 
 /// No other client may come between a grant and its token.
 #[tokio::test]
-async fn without_the_right_to_issue_a_token_nothing_is_taken() {
+async fn without_the_permission_to_issue_a_token_nothing_is_taken() {
     let server = RedisServer::start();
     let rules = ["+@all", "-xadd", "~*", "&*"];
     let channel = server.backend_as("app", &rules).open().await.unwrap();

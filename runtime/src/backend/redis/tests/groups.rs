@@ -232,7 +232,7 @@ async fn no_request_reads_all_members() {
 
 /// That release reads the limit from the lock's value, and the members from their set.
 #[tokio::test]
-async fn a_lone_holder_that_renews_or_is_replaced_stands_in_a_group() {
+async fn a_lone_holder_that_renews_or_is_replaced_is_stored_as_a_group() {
     let server = RedisServer::start();
     let channel = server.backend().open().await.unwrap();
     let [renews, detaches, heir] = ["renews", "detaches", "detaches"].map(|key| member(key, 3));

@@ -44,7 +44,7 @@ async fn an_acquire_said_again_never_takes_what_a_later_release_gave_back() {
 }
 
 #[tokio::test]
-async fn a_server_that_is_old_in_the_rehearsal_is_asked_by_script_from_the_start() {
+async fn acquires_use_a_script_if_the_self_test_finds_an_old_version() {
     let server = RedisServer::start();
     let backend = backend_at(&old_for(&server, ""));
     let channel = backend.open().await.unwrap();

@@ -9,7 +9,7 @@ use super::releases::{held, release_at_once};
 use super::*;
 
 #[tokio::test]
-async fn a_wrong_password_is_refused_at_once_and_not_repeated_in_the_message() {
+async fn a_wrong_password_is_refused_immediately_and_not_repeated_in_the_message() {
     let server = RedisServer::start();
     server.backend_as("app", &["+@all", "~*", "&*"]);
     let url = format!("redis://app:not-that@{}", server.address());
@@ -23,7 +23,7 @@ async fn a_wrong_password_is_refused_at_once_and_not_repeated_in_the_message() {
 }
 
 #[tokio::test]
-async fn a_missing_password_is_refused_at_once() {
+async fn a_missing_password_is_refused_immediately() {
     let server = RedisServer::start();
     server.run::<()>(&["ACL", "SETUSER", "admin", "on", "nopass", "+@all", "~*", "&*"]);
     server.run::<()>(&["ACL", "SETUSER", "default", "off"]);

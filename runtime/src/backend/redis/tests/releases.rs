@@ -91,7 +91,7 @@ async fn one_unusual_release_among_others_gets_its_own_answer() {
 }
 
 #[tokio::test]
-async fn a_lock_that_is_released_twice_at_once_is_gone_for_the_second() {
+async fn the_second_of_two_concurrent_releases_finds_the_lock_gone() {
     let server = RedisServer::start();
     let channel = server.backend().open().await.unwrap();
     let mut locks = held(&*channel, "stock", 3).await;
@@ -103,7 +103,7 @@ async fn a_lock_that_is_released_twice_at_once_is_gone_for_the_second() {
 }
 
 #[tokio::test]
-async fn of_two_owners_who_release_a_lock_at_once_only_its_own_frees_it() {
+async fn only_the_holder_frees_a_lock_that_two_owners_release_concurrently() {
     let server = RedisServer::start();
     let channel = server.backend().open().await.unwrap();
     let mut locks = held(&*channel, "stock", 2).await;

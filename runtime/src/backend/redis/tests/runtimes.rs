@@ -65,7 +65,7 @@ fn a_runtime_that_ends_while_it_connects_leaves_nothing_behind() {
 }
 
 #[test]
-fn a_listening_channel_ends_with_its_runtime_and_tells() {
+fn a_listening_channel_ends_with_its_runtime_and_notifies_the_listener() {
     let server = RedisServer::start();
     let backend = Arc::new(server.backend());
     let runtime = runtime();
@@ -93,7 +93,7 @@ fn outside_a_runtime_there_is_an_error_and_no_panic() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn callers_at_once_join_one_attempt() {
+async fn concurrent_callers_share_one_connection_attempt() {
     let server = RedisServer::start();
     let backend = Arc::new(server.backend());
     // Each connection gets the next id.
@@ -143,7 +143,7 @@ async fn a_client_that_is_gone_leaves_no_connection() {
 
 /// A request on a runtime that is not polled any more gets no answer, and does not end by itself.
 #[test]
-fn a_driver_does_not_wait_for_a_runtime_that_stands_still() {
+fn a_driver_does_not_wait_for_a_stopped_runtime() {
     let server = RedisServer::start();
     let standing = runtime();
     {

@@ -50,7 +50,7 @@ fn each_script_of_our_format_on_redis_7_has_a_title_of_its_own() {
 }
 
 #[test]
-fn probe_of_rights_finds_none_missing() {
+fn probe_of_permissions_finds_none_missing() {
     let reply = Server::new().execute(&["EVAL", &SCRIPTS["PERMISSIONS"], "1", "key", "key"], NOW);
     let all_is_well = vec![Reply::Integer(0), Reply::Array(Vec::new()), Reply::Integer(1)];
     assert_eq!(reply, Reply::Array(all_is_well));

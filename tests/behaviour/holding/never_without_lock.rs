@@ -279,7 +279,7 @@ fn key(name: &'static str) -> LockKey {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn body_runs_in_each_way_while_the_lock_is_free() {
+async fn every_kind_of_call_runs_while_the_lock_is_free() {
     let site = Site::new(LONG, LONG);
     for (name, run_body) in WAYS {
         let before = site.counts().0;
@@ -289,7 +289,7 @@ async fn body_runs_in_each_way_while_the_lock_is_free() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_body_runs_whatever_the_store_answers() {
+async fn no_locked_function_runs_on_a_reply_that_is_not_a_grant() {
     for answer in ANSWERS {
         expect_that_nothing_runs(&answer.site(ANSWERED, HASTY), *answer).await;
     }
@@ -317,7 +317,7 @@ async fn expect_that_nothing_runs(site: &Site, answer: Answer) {
 /// The lock is granted, and its answer is late or lost. The call asks again, and its body runs once it has
 /// the lock for certain.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn grant_that_was_not_heard_of_starts_no_body_without_its_lock() {
+async fn unanswered_acquire_starts_no_locked_function_without_its_lock() {
     type Fault = fn(&Proxy);
     let faults: [(&str, Fault); 4] = [
         ("late", |proxy| proxy.delay_next_reply(acquire_command(), ANSWERED)),
@@ -337,7 +337,7 @@ async fn grant_that_was_not_heard_of_starts_no_body_without_its_lock() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn site_that_says_so_runs_its_body_if_the_store_fails_and_not_if_the_lock_is_taken() {
+async fn run_unlocked_applies_to_a_failed_store_but_not_to_a_held_lock() {
     for (answer, fails) in [
         (Answer::HeldBy("another program"), false),
         (Answer::OtherType, false),

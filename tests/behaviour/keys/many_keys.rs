@@ -32,7 +32,7 @@ fn calls_of(server: &RedisServer, command: &str) -> usize {
 }
 
 #[tokio::test(start_paused = true)]
-async fn max_hold_counts_from_the_start_of_the_body() {
+async fn max_hold_counts_from_the_start_of_the_locked_function() {
     for (busy, busy_for) in [("1", 1_600), ("2", 1_600), ("2", 3_000), ("2", 9_900)] {
         let store = Store::memory();
         store.put_foreign(busy, "other program", Some(ms(busy_for))).await;
@@ -51,7 +51,7 @@ async fn max_hold_counts_from_the_start_of_the_body() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn max_hold_of_a_reentered_key_counts_from_the_start_of_the_body_too() {
+async fn max_hold_of_a_reentered_key_counts_from_the_start_of_the_locked_function_too() {
     let store = Store::memory();
     store.put_foreign("2", "other program", Some(ms(3_000))).await;
     let client = store.client();

@@ -38,7 +38,7 @@ fn rehearsals_at(proxy: &Proxy) -> usize {
 }
 
 #[tokio::test]
-async fn server_is_admitted_if_two_rehearsals_pass_after_a_mishap() {
+async fn server_is_admitted_if_two_self_tests_pass_after_a_mishap() {
     let server = RedisServer::start();
     for reply in [GONE, NO_ROUTE, "-ERR in the words of an unknown proxy"] {
         let (url, rehearsals) = answering(&server, vec![reply]);
@@ -63,7 +63,7 @@ async fn second_wrong_answer_refuses_the_server_in_words() {
 }
 
 #[tokio::test]
-async fn refused_server_is_not_admitted_by_one_lucky_rehearsal() {
+async fn refused_server_is_not_admitted_by_one_lucky_self_test() {
     let server = RedisServer::start();
     let (url, _) = answering(&server, [vec![GONE, GONE, RENEWED], vec![GONE; 100]].concat());
     let locks = patient(url).build().unwrap();
@@ -74,7 +74,7 @@ async fn refused_server_is_not_admitted_by_one_lucky_rehearsal() {
 }
 
 #[tokio::test]
-async fn routing_errors_in_several_rehearsals_are_outwaited() {
+async fn routing_errors_in_several_self_tests_are_retried() {
     let server = RedisServer::start();
     for reply in [
         NO_ROUTE,
@@ -150,7 +150,7 @@ async fn proxy_that_lets_the_second_owner_overtake_is_refused() {
 }
 
 #[tokio::test]
-async fn callers_share_one_rehearsal_which_outlives_the_first_of_them() {
+async fn callers_share_one_self_test_which_outlives_the_first_of_them() {
     let server = RedisServer::with_arguments(&["--min-replicas-to-write", "1"]);
     let proxy = Proxy::start(server.address());
     let locks = patient(proxy.url()).wait(LONG).lease(LONG).connect().await.unwrap();
@@ -174,7 +174,7 @@ async fn callers_share_one_rehearsal_which_outlives_the_first_of_them() {
 }
 
 #[tokio::test]
-async fn shard_that_redirects_the_rehearsal_is_not_tried_for_each_acquire() {
+async fn shard_that_redirects_the_self_test_is_not_tried_for_each_acquire() {
     let cluster = Cluster::planned(Plan { proxies: true, replicas: false });
     let mut keys = (0..1_000_000).map(|number| number.to_string());
     let in_lowest_slot = keys.find(|key| cluster.slot(key) == 0).unwrap();

@@ -51,7 +51,7 @@ async fn each_is_counted_and_the_first_of_a_name_logged_with_the_remedy() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nested_bodies_that_are_dropped_together_count_once() {
+async fn nested_locked_functions_that_are_dropped_together_count_once() {
     let locks = LockClient::in_memory();
     let nested = |key| lock(&locks, key).run(|_| pending::<()>());
 
@@ -89,7 +89,7 @@ async fn waits_losses_panics_and_guards_are_not_counted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn moved_body_keeps_the_span_of_its_last_poll() {
+async fn moved_locked_function_keeps_the_span_of_its_last_poll() {
     if testkit::ran_in_own_process() {
         return;
     }

@@ -89,7 +89,7 @@ async fn script_takes_over_where_set_does_not_name_the_holder() {
 }
 
 #[tokio::test]
-async fn route_that_fails_for_the_rehearsal_proves_nothing() {
+async fn routing_error_in_the_self_test_does_not_prevent_locking() {
     let server = RedisServer::start();
     for (reply, from_word) in [
         ("-no upstream host", ""),
@@ -109,7 +109,7 @@ async fn route_that_fails_for_the_rehearsal_proves_nothing() {
 }
 
 #[tokio::test]
-async fn rehearsal_leaves_no_key_and_counts_in_no_statistics() {
+async fn self_test_leaves_no_key_and_counts_in_no_statistics() {
     let server = RedisServer::start();
     let proxy = Proxy::start(server.address());
 

@@ -6,7 +6,7 @@ use redis::Pipeline;
 use tokio::runtime::Handle;
 
 use super::Connection;
-use super::rehearsal::{self, Verdict};
+use super::self_test::{self, Verdict};
 use crate::backend::redis::command::role::Role;
 use crate::backend::redis::server::Trust;
 use crate::backend::{BoxFuture, StoreError, StoreResult};
@@ -17,7 +17,7 @@ impl Connection {
     pub(crate) async fn rehearse(&self, if_unproven: Trust) -> StoreResult<Verdict> {
         let send = |all: Pipeline| async move { self.pipelined(&all, Role::Harmless).await };
         let verdict =
-            rehearsal::judge(&self.server, self.address(), if_unproven, None, send).await?;
+            self_test::judge(&self.server, self.address(), if_unproven, None, send).await?;
         if let Verdict::Refused(error) = &verdict {
             self.state.close(&error.message);
         }
