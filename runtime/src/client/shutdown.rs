@@ -35,7 +35,7 @@ impl LockClient {
     /// # Cancel safety
     ///
     /// Dropping the call leaves the client shut down for new callers. If you drop it before the
-    /// deadline, held locks stay held. After the deadline, they have ended, and are no longer renewed.
+    /// deadline, held locks stay held and renewed. If you drop it later, they have already ended.
     ///
     /// # Errors
     ///

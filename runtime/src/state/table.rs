@@ -183,7 +183,7 @@ impl LockTable {
 
     /// A connection was lost, and the next one may lead to another server: everything is verified.
     pub(super) fn interrupted(&mut self, now: Timestamp) {
-        // A wanted attempt must still be made, since only its end wakes a waiting `connect`.
+        // Keep a request to connect: `connect` wakes only when the driver has made that attempt.
         if self.connection != DriverConnection::Wanted {
             self.connection = DriverConnection::Unknown { retry_from: now };
         }

@@ -175,9 +175,9 @@ impl Tables {
         let (updates, names) = (updates.collect::<Vec<_>>().join("; "), literals(&keys));
         let read =
             format!("SELECT name, owner, {left} FROM {locks} WHERE name IN ({names}) AND {held}");
-        // A renewal that shortens ends a hold. Its new lease may be over before a later read, which
-        // would then report a loss. Any other renewal must read afterwards: an earlier read would
-        // confirm a lock that expires before the `UPDATE` reaches it.
+        // Only the end of a hold shortens a lease. Read the owner before that `UPDATE`, or the lock may
+        // expire first and look lost. Any other renewal must read the owner afterwards: an earlier read
+        // would confirm a lock that expires before the `UPDATE` reaches it.
         let sql = if batch.iter().all(|renewal| renewal.shortens) {
             format!("{read}; {updates}")
         } else {

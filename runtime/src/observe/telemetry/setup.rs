@@ -70,7 +70,7 @@ pub(crate) fn subscription_failed(error: &str) {
         "cannot open a connection for the store's notifications, and will retry every 10 seconds. \
          Until then, locks are still renewed, but waiters poll, and operators' tools may show this \
          process as silent. If the server or a proxy has a limit on connections, it must allow \
-         three for each LockClient, or four on a cluster",
+         at least three for each LockClient, or four on each primary of a cluster",
         "distlock.error" = error
     );
 }

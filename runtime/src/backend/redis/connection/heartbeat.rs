@@ -1,7 +1,9 @@
 //! Decides when a connection and its subscriber get a heartbeat.
 //!
 //! Proxies end idle sockets, and the end of the subscriber would also end a connection that is in
-//! use. So the subscriber is never idle for longer than its connection, or than one interval.
+//! use. So the subscriber is idle at most as long as its connection, or for five seconds if that is
+//! longer.
+//!
 //! Redis's `timeout` ends an idle connection too, and the driver could not log in again after a
 //! change of its password. So an idle connection gets a rare heartbeat of its own.
 //!

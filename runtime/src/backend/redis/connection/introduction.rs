@@ -122,7 +122,7 @@ fn check_server(
 fn note_facts(server: &Server, answers: &Answers, address: &Arc<str>) {
     let (greeting, sharding) = (&answers.greeting, answers.to(&answers.asked.sharding));
     server.greeted(greeting);
-    // These facts last, so they must not follow from a `HELLO` that was never sent.
+    // These facts are permanent, so an empty greeting counts only if `HELLO` was sent.
     let has_greeted = !answers.asked.hello.is_empty();
     if has_greeted && !greeting.has_role {
         server.learn(Fact::HidesRole);
@@ -209,7 +209,7 @@ impl Questions {
         let settings = found.info.redis_settings();
         let (takes_any, is_resp3) = (dialect != Dialect::KeysOnly, dialect == Dialect::Resp3);
         // Once per address: after a failover the new server may have other permissions and settings.
-        // Without `HELLO` each time, since only the check of the permissions detects a replica then.
+        // A connection without `HELLO` always asks, because nothing else would detect a replica.
         let is_first = server.wants_permissions(&found.address) || !takes_any;
         // Other users are asked once their permissions are known, so that `ACL LOG` stays empty.
         let is_default_user = settings.username().is_none_or(|user| user == DEFAULT_USER);

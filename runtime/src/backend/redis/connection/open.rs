@@ -78,7 +78,7 @@ pub(crate) async fn open(
 /// How a connection's socket and its subscriber are dialled.
 #[derive(Clone, Copy, Debug)]
 enum Order {
-    /// The subscriber then adds no round trip, for which a short lease may have no time left.
+    /// The usual order, because a short lease could end during additional round trips.
     Concurrent,
     /// After a replica was met. If a load balancer takes two servers in turn, the first socket of
     /// each concurrent pair would reach that replica again.

@@ -199,8 +199,10 @@ impl Subscription {
         }
     }
 
-    /// Gives each round trip of a `step` on the subscriber the connect timeout. Its timer wakes the
-    /// caller meanwhile, so the caller's own `each_trip_within` does not expire first.
+    /// Gives each round trip of a `step` on the subscriber the connect timeout.
+    ///
+    /// The `each_trip_within` in `open` restarts at every wake-up, including those of this timer. So a
+    /// silent subscriber does not time out the whole connection.
     async fn in_time<T>(
         &self,
         step: Pin<&mut impl Future<Output = StoreResult<T>>>,
