@@ -47,7 +47,10 @@ pub(crate) fn random(
         8..11 => ("guard", contended().use_guard().boxed()),
         11 | 12 => ("blocking", contended().block(client).boxed()),
         13 | 14 => ("route", on(&["a"], 1).route(client.clone()).boxed()),
-        15 => ("batch", batch((0..16).map(|at| own(&format!("batch{at}"))).collect()).boxed()),
+        15 => {
+            let targets = (0..16).map(|at| own(&format!("batch{at}"))).collect();
+            ("batch", async { batch(targets) }.boxed())
+        }
         16..19 => ("try-lock", own("free").try_repeatedly().boxed()),
         19 | 20 => ("leader", on(&["a"], 1).lead(client.clone()).boxed()),
         21..24 => ("job", on(&["job"], 1).run_job(client.clone()).boxed()),
@@ -238,7 +241,7 @@ impl Target {
 }
 
 /// Starts enough concurrent calls for the library to batch their requests.
-async fn batch(targets: Vec<Target>) {
+fn batch(targets: Vec<Target>) {
     for target in targets {
         let activity = target.witness.begin(&target.keys[0]);
         tokio::spawn(perhaps_cancel(target.run().map(|()| drop(activity)).boxed()));
