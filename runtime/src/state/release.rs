@@ -255,7 +255,7 @@ impl SentRelease {
             if at_home { inline::poll(request.as_mut(), Waker::noop()) } else { Poll::Pending };
         match polled {
             Poll::Ready(reply @ Ok(Released::Freed | Released::Granted { .. })) => {
-                self.answered(&reply)
+                self.answered(&reply);
             }
             // This reply is logged, which runs user code and so needs a task.
             Poll::Ready(reply) => {

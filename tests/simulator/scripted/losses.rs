@@ -51,9 +51,9 @@ fn repeated_release_counts_no_loss() {
             let guard = client.lock(key()).acquire().await.unwrap();
             network.next("release", Fault::ReplyLost);
             if is_awaited {
-                guard.release().await.unwrap()
+                guard.release().await.unwrap();
             } else {
-                drop(guard)
+                drop(guard);
             }
             sleep(LEASE).await;
         }
