@@ -63,7 +63,10 @@ async fn subscriber_opens_once_there_is_room_for_one_more_socket() {
     let guard = locks.on("stock").lease(HOUR).acquire().await.unwrap();
     room.store(2, Ordering::SeqCst);
     server.run::<()>(&["CLIENT", "KILL", "TYPE", "pubsub"]);
-    assert_eq!(served_waiter(&locks, &server).await, Waiter::Polls);
+    eventually("waiters poll", LONG, async || {
+        served_waiter(&locks, &server).await == Waiter::Polls
+    })
+    .await;
 
     room.store(3, Ordering::SeqCst);
 
