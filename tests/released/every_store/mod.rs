@@ -71,6 +71,8 @@ fn they_exclude_each_other(store: &Store, first: Version, second: Version) {
         let [mut holder, mut other] = store.clients(&unique_key(prefix), [first, second]);
         holder.run("take");
         other.assert_answers("try", "busy");
+        // A new client of a quorum does not wait for its slowest node, but may need it to name the holder.
+        wait("it has reached enough nodes", || !other.ask("holders").ends_with(" is down"));
         other.assert_answers("holders", &holder.name);
         holder.run("extend");
         other.assert_answers("try", "busy");
