@@ -39,7 +39,7 @@ pub(crate) fn play(number: u64, store: &Store, main: &Handle) -> u64 {
                 round.restart_drivers(&clients);
             }
             Ending::Shutdown => {
-                round.shut_down(&clients.remove(0), [0, 10, 60_000][fastrand::usize(..3)])
+                round.shut_down(&clients.remove(0), [0, 10, 60_000][fastrand::usize(..3)]);
             }
         }
         clients
