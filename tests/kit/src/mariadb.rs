@@ -5,7 +5,7 @@ use std::process::{ChildStdin, Stdio};
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
-use std::{fs, process, thread};
+use std::{fs, process};
 
 #[cfg(feature = "mysql")]
 use mysql_async::{Conn, Opts, Row, prelude::Queryable};
@@ -117,7 +117,7 @@ pub fn run(url: &str, statements: &str) -> Rows {
 /// Runs `statements` on a separate thread, since the caller may be inside a runtime.
 #[cfg(feature = "mysql")]
 fn try_run(url: &str, statements: &str) -> mysql_async::Result<Rows> {
-    thread::scope(|scope| {
+    std::thread::scope(|scope| {
         let asking = scope.spawn(|| {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             runtime.unwrap().block_on(async {

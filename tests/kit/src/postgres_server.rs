@@ -6,7 +6,7 @@ use std::process::{self, Child, Command, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, Once, PoisonError};
 use std::time::Duration;
-use std::{env, fs, thread};
+use std::{env, fs};
 
 #[cfg(feature = "postgres")]
 use tokio_postgres::{NoTls, SimpleQueryMessage, SimpleQueryRow};
@@ -231,7 +231,7 @@ pub fn try_query(
     url: &str,
     statements: &str,
 ) -> Result<Vec<SimpleQueryRow>, tokio_postgres::Error> {
-    thread::scope(|scope| {
+    std::thread::scope(|scope| {
         let asking = scope.spawn(|| {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             runtime.unwrap().block_on(async {
