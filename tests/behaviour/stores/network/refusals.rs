@@ -1,7 +1,7 @@
 //! Redis answers with errors.
 
 use distlock::LockErrorKind;
-use testkit::{CommandLog, acquire_command, acquire_of};
+use testkit::{CommandLog, acquire_command, acquire_of, eventually};
 use tokio::time::Instant;
 
 use super::Scene;
@@ -93,6 +93,8 @@ async fn errors_of_every_kind_for_a_while_leave_nothing_broken() {
         }));
     }
     let nemesis = async {
+        // On a busy machine, the faults could otherwise end before any client has connected.
+        eventually("the calls have begun", LONG, async || inside.total() > 0).await;
         for round in 0..60 {
             let (proxy, command) = (&scene.proxy, [acquire_command(), "EVALSHA"][round % 2]);
             match round % 7 {
