@@ -43,7 +43,7 @@ jobs:
           {"stages": "all_servers"}, {"stages": "all_stores"}, {"stages": "all_peers"}, {"stages": "older_releases"},
           {"stages": "all_features platforms oldest_rust"}, {"stages": "lower_bounds docs_rs packages"},
           {"stages": "semver"}, {"stages": "advisories"}, {"stages": "providers loom"}, {"stages": "simulator"},
-          {"stages": "mutex_order"}, {"stages": "threads"}, {"stages": "drill soak fuzz"}]') }}
+          {"stages": "coverage"}, {"stages": "mutex_order"}, {"stages": "threads"}, {"stages": "drill soak fuzz"}]') }}
     steps:
       - uses: actions/checkout@v6
         with:

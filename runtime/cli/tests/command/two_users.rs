@@ -34,9 +34,10 @@ impl Shared {
 
     /// What `distlock run` says as this user, who is in the group beside a group of their own.
     fn run_as(&self, user: u32, script: &str) -> String {
+        // Under `.ci/run coverage`, this user would report that it cannot write into the target folder.
         self.as_root(&format!(
-            "umask 022; DISTLOCK_URL=file://$PWD/locks setpriv --reuid={user} --regid={user} \
-             --groups={GROUP} ./distlock run -n k -- sh -c '{script}'"
+            "umask 022; LLVM_PROFILE_FILE=/dev/null DISTLOCK_URL=file://$PWD/locks \
+             setpriv --reuid={user} --regid={user} --groups={GROUP} ./distlock run -n k -- sh -c '{script}'"
         ))
     }
 
