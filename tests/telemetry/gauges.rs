@@ -74,7 +74,8 @@ async fn events_of_a_known_name_are_there_before_the_first_one() {
     let unlocked = || scraped(r#"distlock_acquires_total{lock="first",outcome="unlocked"}"#);
     let gone = || scraped(r#"distlock_failed_releases_total{cause="gone"}"#);
 
-    eventually("they are there", SOON, async || lost().is_some()).await;
+    // Another thread registers them, one after the other.
+    eventually("they are there", SOON, async || lost().and(unlocked()).and(gone()).is_some()).await;
     assert_eq!([lost(), unlocked(), gone()], [Some(0.0); 3]);
 
     // Make no call for longer than the exporter's idle timeout.
