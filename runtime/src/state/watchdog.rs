@@ -179,9 +179,7 @@ impl Watchdog {
     pub(crate) fn extended(&mut self, id: HoldId, sent_at: Timestamp, lease: Duration) {
         let Some(watched) = self.holds.get_mut(&id) else { return };
         watched.hold.set_lease(lease);
-        watched.hold.renewed(sent_at, lease);
-        watched.lease.extend_to(watched.hold.deadline());
-        watched.schedule(id, &mut self.due);
+        self.renewed(id, sent_at, lease);
     }
 
     /// Makes the key of a hold stay until `end` at least, whenever the hold ends.

@@ -1,9 +1,9 @@
 //! Holds that are about to expire, or have expired.
 
-use distlock::LockKey;
+use distlock::{LockErrorKind, LockKey};
 use tokio::time::sleep;
 
-use crate::network::{Fault, play};
+use crate::network::{Fault, Request, play};
 use crate::{KEY, LEASE, key, seconds};
 
 #[test]
@@ -60,5 +60,38 @@ fn repeated_release_counts_no_loss() {
 
         let stats = client.stats();
         assert_eq!((stats.failed_releases, stats.locks.iter().map(|it| it.lost).sum()), (2, 0_u64));
+    });
+}
+
+#[test]
+fn lost_does_not_name_a_failure_from_before_a_successful_extend() {
+    play(async |network| {
+        let client = network.client().await;
+        let guard = client.lock(key()).acquire().await.unwrap();
+        network.next("renew", Fault::Unsent);
+        network.sent(Request::Named("renew")).await;
+        guard.extend(LEASE).await.unwrap();
+        // Later renewals only time out, and a timeout does not replace a recorded failure.
+        for _ in 0..100 {
+            network.next("renew", Fault::Slow(2 * LEASE));
+        }
+
+        guard.lost().await;
+
+        let error = guard.check().unwrap_err();
+        assert!(error.to_string().contains("did not answer a renewal"), "{error}");
+    });
+}
+
+#[test]
+fn strict_release_within_min_hold_reports_a_key_that_was_overwritten() {
+    play(async |network| {
+        let client = network.client().await;
+        let guard = client.lock(key()).min_hold(LEASE).strict().acquire().await.unwrap();
+        network.store().insert_foreign_type(KEY);
+
+        let error = guard.release().await.unwrap_err();
+
+        assert_eq!(error.kind(), LockErrorKind::Lost { completed: true });
     });
 }
