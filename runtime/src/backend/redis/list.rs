@@ -3,17 +3,15 @@
 //! `SCAN` finds the strings, or in Redisson's format the hashes. A value may be anything, and very large, so a script
 //! picks out the locks and returns only those.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
 
 use super::command::admin_reply::{self, HeldLocks};
 use super::command::request::{Declared, Request};
-use super::command::slot::slot;
 use super::connection::Connection;
+use crate::backend::StoreResult;
 use crate::backend::redis::server::Fact;
-use crate::backend::{StoreErrorKind, StoreResult};
 
 /// Returns one page of locks, and the cursor of the next page: 0 after the last page.
 pub(super) async fn page(
@@ -44,32 +42,20 @@ pub(super) async fn page(
 /// Finds the locks among `keys`, each with the value under its key as its only holder.
 async fn held(connection: &Arc<Connection>, keys: &[Arc<str>]) -> StoreResult<HeldLocks> {
     let format = connection.server.config.format;
-    let is_sharded = connection.server.is(Fact::Sharded);
     // Undeclared keys may be in any slots, and the script skips keys that the user may not read.
-    if !is_sharded {
+    if !connection.server.is(Fact::Sharded) {
         match connection.send(&Request::held(keys, Declared::None, format)).await {
             // Some providers refuse scripts that do not declare their keys.
-            Err(failure) if failure.error.kind == StoreErrorKind::Permanent => {}
+            Err(failure) if failure.is_refusal => {}
             reply => return admin_reply::held(&reply?, keys, connection.state()),
         }
     }
-    let is_clustered = connection.server.is(Fact::Clustered);
-    let mut keys_by_script = BTreeMap::<usize, Vec<_>>::new();
-    for (index, key) in keys.iter().enumerate() {
-        let script = match (is_sharded, is_clustered) {
-            (true, _) => index,
-            (false, true) => slot(key.as_bytes()).into(),
-            (false, false) => 0,
-        };
-        keys_by_script.entry(script).or_default().push(Arc::clone(key));
-    }
-    let scripts = keys_by_script.into_values().map(|keys| async move {
-        match connection.send(&Request::held(&keys, Declared::All, format)).await {
-            // The slot has moved: the locks are in the list of another node.
-            Err(failure) if is_clustered && failure.error.kind == StoreErrorKind::Permanent => {
-                Ok(Vec::new())
-            }
-            reply => admin_reply::held(&reply?, &keys, connection.state()),
+    // Declared keys may have to share a slot or a shard, so each key gets a script of its own.
+    let scripts = keys.chunks(1).map(|key| async move {
+        match connection.send(&Request::held(key, Declared::All, format)).await {
+            // The slot has moved: the lock is in the list of another node.
+            Err(failure) if failure.redirect.is_some() => Ok(Vec::new()),
+            reply => admin_reply::held(&reply?, key, connection.state()),
         }
     });
     let parts: StoreResult<Vec<_>> = join_all(scripts).await.into_iter().collect();

@@ -1,7 +1,10 @@
 //! Redis-specific tests of inspecting locks and replacing their owners.
 
+use testkit::Imitation;
+
 use super::permissions::documented;
 use super::*;
+use crate::backend::redis::server::Fact;
 use crate::backend::{AdminChannel, Replaced};
 
 async fn admin(backend: RedisBackend) -> Arc<dyn AdminChannel> {
@@ -34,6 +37,58 @@ async fn a_list_needs_one_more_permission_than_locks_do() {
     let replaced = admin.replace(None, &lock("stock:7", &owner(8)), LEASE).await.unwrap();
     assert!(matches!(replaced, Replaced::Done { .. }), "{replaced:?}");
     admin.announce(&"stock:7".into()).await.unwrap();
+}
+
+#[tokio::test]
+async fn locks_are_listed_where_a_script_must_declare_its_keys() {
+    let server = cluster::cluster().await;
+    let proxy = Imitation::of_requests(server.address(), |words| {
+        let has = |key| words[0].starts_with("EVAL") && words.iter().any(|word| word == key);
+        if has("a") && words[2] == "0" {
+            return Some("-ERR this script uses keys that it does not declare".to_owned());
+        }
+        has("moved").then(|| "-MOVED 1 other.invalid:6379".to_owned())
+    });
+    for key in ["a", "b", "moved"] {
+        server.run::<()>(&["SET", key, &owner(1), "EX", "600"]);
+    }
+
+    let page = admin(backend_at(&proxy.url())).await.list(&"".into(), "".into()).await.unwrap();
+
+    let mut listed: Vec<_> = page.locks.iter().map(|(key, _)| &**key).collect();
+    listed.sort_unstable();
+    assert_eq!(listed, ["a", "b"]);
+}
+
+#[tokio::test]
+async fn list_in_a_cluster_fails_instead_of_being_empty_if_scripts_are_forbidden() {
+    let server = RedisServer::start();
+    let backend = server.backend();
+    let admin = backend.open().await.unwrap().into_admin().unwrap();
+    backend.store.server.learn(Fact::Clustered);
+    hold(&*admin, &lock("k", &owner(1))).await;
+    server.run::<()>(&["ACL", "SETUSER", "default", "-@scripting"]);
+
+    let error = admin.list(&"".into(), "".into()).await.unwrap_err();
+
+    assert!(error.message.contains("grant +eval"), "{error}");
+}
+
+/// A sharding proxy sends a script to the shard of its first key, which does not have the other keys.
+#[tokio::test]
+async fn list_reads_each_key_by_a_script_of_its_own_behind_a_sharding_proxy() {
+    let server = RedisServer::start();
+    let backend = server.backend();
+    let admin = backend.open().await.unwrap().into_admin().unwrap();
+    backend.store.server.learn(Fact::Sharded);
+    for key in ["a", "b", "c"] {
+        hold(&*admin, &lock(key, &owner(1))).await;
+    }
+    let before = server.calls_of("evalsha");
+
+    let page = admin.list(&"".into(), "".into()).await.unwrap();
+
+    assert_eq!((page.locks.len(), server.calls_of("evalsha") - before), (3, 3));
 }
 
 /// Uses the stored format that the manual's page on compatibility describes.
