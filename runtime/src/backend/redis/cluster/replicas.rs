@@ -7,10 +7,9 @@ use futures_util::future::join_all;
 
 use super::node_connections::Purpose;
 use super::renew::renew_on_node;
-use super::router::{ClusterRouter, Outcome, RouteError};
+use super::router::{ClusterRouter, RouteError};
 use crate::backend::redis::command::reply;
 use crate::backend::redis::command::request::Request;
-use crate::backend::redis::connection::Connection;
 use crate::backend::{Renewal, Renewed, StoreError, StoreResult};
 
 /// Renews the locks of one node, then waits for the replicas of every node that answered. Also
@@ -27,9 +26,10 @@ pub(super) async fn renew_on_replicas(
     }
     let counts = nodes.iter().map(|node| async move {
         let connection = router.connections.by_name(node).ok_or_else(|| lost(node))?;
-        wait(router, &connection, replicas, within).await
+        let count = connection.request(Request::wait(replicas, within), reply::acknowledged).await;
+        count.inspect_err(|error| router.note_failure(error))
     });
-    let counts: Result<Vec<u32>, RouteError> = join_all(counts).await.into_iter().collect();
+    let counts: StoreResult<Vec<u32>> = join_all(counts).await.into_iter().collect();
     Ok((renewed, counts?.into_iter().min().unwrap_or(0)))
 }
 
@@ -44,20 +44,6 @@ pub(super) async fn try_to_wait(router: &ClusterRouter) -> StoreResult<()> {
         connection.request(request, reply::acknowledged).await.map(drop)
     };
     router.nodes.cluster().ask_any(primaries, ask).await
-}
-
-async fn wait(
-    router: &ClusterRouter,
-    connection: &Connection,
-    replicas: u32,
-    within: Duration,
-) -> Result<u32, RouteError> {
-    let request = Request::wait(replicas, within);
-    let position = router.nodes.order.position("", request.role);
-    match router.send(connection, &request, position).await? {
-        Outcome::Executed((reply, node)) => Ok(reply::acknowledged(reply, &node)?),
-        Outcome::Redirected(_) => Err(lost(&connection.server.name).into()),
-    }
 }
 
 fn lost(node: &str) -> StoreError {

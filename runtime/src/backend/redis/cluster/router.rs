@@ -4,6 +4,7 @@
 //! request is then sent to the node that it names. The router never resends a request for any other
 //! reason.
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -48,7 +49,7 @@ pub(super) enum RouteError {
 }
 
 /// What one node did with a request.
-pub(super) enum Outcome {
+enum Outcome {
     Executed(Reply),
     Redirected(Redirect),
 }
@@ -71,14 +72,9 @@ impl ClusterRouter {
                 Outcome::Redirected(redirect) => Some(redirect),
             },
         };
-        let limit = self.search_limit();
         // Boxed, so that this rare path does not enlarge every request's future.
-        let mut search = Box::pin(self.follow(address, redirect, request, position.late()));
-        within(limit, search.as_mut()).await.unwrap_or_else(|| {
-            let text =
-                format!("no node of the cluster took the request for slot {slot} within {limit:?}");
-            Err(StoreError::transient(text).into())
-        })
+        let search = Box::pin(self.follow(address, redirect, request, position.late()));
+        bounded(self.search_limit(), search).await
     }
 
     /// [Routes](Self::route) a `Role::Harmless` request about `key`. It may come late, so its owner
@@ -128,7 +124,7 @@ impl ClusterRouter {
     }
 
     /// Sends `request` on one connection, unless a release has overtaken it.
-    pub(super) async fn send(
+    async fn send(
         &self,
         connection: &Connection,
         request: &Request,
@@ -185,7 +181,7 @@ impl ClusterRouter {
         config.settings.connect_timeout + config.settings.response_timeout + READING_TIME
     }
 
-    /// Bounds the time of several steps. That is no outage: a silent node fails its step sooner.
+    /// Bounds the time of several steps.
     pub(super) async fn in_time<T>(
         &self,
         steps: impl Future<Output = Result<T, RouteError>>,
@@ -193,11 +189,7 @@ impl ClusterRouter {
         let limit =
             self.nodes.cluster().config().node.settings.response_timeout + self.search_limit();
         // Boxed, so that this rare path does not enlarge every request's future.
-        let mut steps = Box::pin(steps);
-        within(limit, steps.as_mut()).await.unwrap_or_else(|| {
-            let text = format!("the nodes of the cluster did not answer within {limit:?}");
-            Err(StoreError::transient(text).into())
-        })
+        bounded(limit, Box::pin(steps)).await
     }
 
     /// Returns this channel's connection to the node of `slot`, and opens it if necessary.
@@ -266,6 +258,16 @@ impl From<RouteError> for StoreError {
             | RouteError::Unreached(error) => error,
         }
     }
+}
+
+/// Fails `steps` after `limit`. This does not count as an outage: if a node had stopped answering,
+/// its request would have timed out earlier.
+pub(super) async fn bounded<T>(
+    limit: Duration,
+    mut steps: Pin<Box<impl Future<Output = Result<T, RouteError>>>>,
+) -> Result<T, RouteError> {
+    let text = || format!("the nodes of the cluster did not answer within {limit:?}");
+    within(limit, steps.as_mut()).await.ok_or_else(|| StoreError::transient(text()))?
 }
 
 fn redirected(to: &str, by: &Address) -> StoreResult<Address> {
