@@ -1,14 +1,13 @@
 //! Reads what axum's router has found for a request.
 
-use std::pin::pin;
 use std::sync::LazyLock;
-use std::task::{Context, Poll, Waker};
 
 use axum::Router;
 use axum::body::Body;
 use axum::extract::rejection::RawPathParamsRejection;
 use axum::extract::{FromRequestParts, MatchedPath, RawPathParams};
 use axum::routing::any;
+use futures_util::FutureExt;
 use http::request::Parts;
 use http::{Extensions, Request};
 use tower_service::Service;
@@ -19,7 +18,8 @@ use crate::error::LockError;
 
 /// Reads what the router has stored in the request's extensions.
 pub(crate) fn route(parts: &mut Parts) -> Result<Route, LockError> {
-    match poll_once(RawPathParams::from_request_parts(parts, &())) {
+    // This extractor awaits nothing.
+    match RawPathParams::from_request_parts(parts, &()).now_or_never() {
         Some(Ok(parameters)) => {
             let parameters = Parameters(parameters);
             Ok(if parts.extensions.get::<MatchedPath>().is_some() {
@@ -51,14 +51,6 @@ fn is_nested_service(extensions: &Extensions) -> bool {
     let mut request = Request::new(Body::empty());
     *request.extensions_mut() = extensions.clone();
     // When in doubt it counts as nested, so that the request is locked or rejected.
-    let Some(Ok(response)) = poll_once(INNER.clone().call(request)) else { return true };
+    let Some(Ok(response)) = INNER.clone().call(request).now_or_never() else { return true };
     response.extensions().get::<MatchedPath>().is_none_or(|path| path.as_str() != "/")
-}
-
-/// Polls `future` once, for axum futures that are always ready.
-fn poll_once<F: Future>(future: F) -> Option<F::Output> {
-    match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
-        Poll::Ready(output) => Some(output),
-        Poll::Pending => None,
-    }
 }
