@@ -17,6 +17,7 @@ on_every_store! {
     one_who_waits_to_be_alone_is_not_overtaken: Groups Queue,
     the_same_owner_is_in_once: Groups,
     waiters_join_the_group_when_the_waiter_ahead_gives_up: Groups Queue,
+    waiters_join_the_group_when_the_waiter_ahead_is_dropped: Groups Queue,
     who_gets_the_whole_lock_lets_the_others_in: Groups Queue,
 }
 
@@ -153,6 +154,16 @@ async fn waiters_join_the_group_when_the_waiter_ahead_gives_up(store: &dyn TestS
         contender.hears(Heard::granted(lock)).await;
         assert_eq!(contender.contend(lock).await, Contended::Mine);
     }
+}
+
+async fn waiters_join_the_group_when_the_waiter_ahead_is_dropped(store: &dyn TestStore) {
+    let contender = store.contender().await;
+    let (writer, reader) = (lock("k", "writer"), among(2, 0));
+    hold(contender.channel(), &among(1, 0)).await;
+    contender.queue(&writer).await;
+    contender.queue(&reader).await;
+    contender.channel().release_in_order(&writer, CLAIM).await.unwrap();
+    contender.hears(Heard::granted(&reader)).await;
 }
 
 async fn who_gets_the_whole_lock_lets_the_others_in(store: &dyn TestStore) {

@@ -23,6 +23,8 @@ async fn a_node_frees_a_lock_and_notifies_nobody(store: &dyn TestStore) {
     contender.queue(&waits).await;
     assert_eq!(contender.node().free(&holder).await.unwrap(), freed(true));
     assert_eq!(store.get("k"), None);
+    hold(&*contender.channel, &holder).await;
+    assert_eq!(contender.node().free_in_order(&holder).await.unwrap(), freed(true));
     // The waiter is still queued.
     hold(&*contender.channel, &holder).await;
     assert_eq!(contender.channel.release(&holder, CLAIM).await.unwrap(), granted_to(&waits));

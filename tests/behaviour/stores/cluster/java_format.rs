@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use distlock::LockErrorKind;
-use distlock::settings::LockClientBuilder;
+use distlock::settings::{ClientSettings, LockClientBuilder};
 use testkit::{Cluster, eventually, patient, unique_key};
 
 use super::{Load, go_on};
@@ -34,6 +34,21 @@ async fn release_wakes_a_waiter_on_either_kind_of_channel() {
         assert_eq!(cluster.run::<Vec<String>>(&["HKEYS", &key]), [guard.owner()]);
         guard.release().await.unwrap();
     }
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
+async fn release_uses_no_sharded_channel_if_the_settings_turn_them_off() {
+    let cluster = Cluster::start();
+    let mut settings = ClientSettings::new(format!("redisson+{}", cluster.url()));
+    settings.sharded_channels = Some(false);
+    let locks = settings.builder().response_timeout(LONG).wait(LONG).connect().await.unwrap();
+    let guard = locks.on(&cluster.key_at(0, "stock")).acquire().await.unwrap();
+    let before = cluster.calls_at(0, "spublish");
+
+    guard.release().await.unwrap();
+
+    assert_eq!(cluster.calls_at(0, "spublish"), before);
 }
 
 #[tokio::test]

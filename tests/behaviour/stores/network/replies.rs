@@ -3,7 +3,7 @@
 use distlock::LockErrorKind;
 use futures_util::future::join_all;
 use testkit::scripts::{CONTEND, ISSUE_TOKEN, REPLACE, call_of};
-use testkit::{CommandLog, acquire_command, eventually, patient, woken_within};
+use testkit::{CommandLog, acquire_command, acquire_of, eventually, patient, woken_within};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{Fault, RESPONSE, Scene};
@@ -270,4 +270,22 @@ async fn reply_that_follows_an_unexpected_reply_is_discarded() {
     let (_, token) = tokio::join!(biased; first.fencing_token(), second.fencing_token());
 
     assert!(!token.is_ok_and(|token| token.get() == 7), "it is the reply to another request");
+}
+
+/// A proxy that retries can deliver a request twice. The lease then began with the first delivery.
+#[tokio::test]
+async fn acquire_that_arrives_twice_is_granted_and_renewed_before_its_use() {
+    let scene = Scene::new();
+    let client = scene.warm(scene.patient().wait(LONG)).await;
+    let gate = scene.proxy.hold_next_request(&acquire_of(&scene.key));
+    let call = tokio::spawn(client.on(&scene.key).lease(10 * LONG).try_acquire());
+    gate.reached().await;
+    let requests = scene.proxy.requests().join(" ");
+    let owner = requests.split(' ').skip_while(|word| *word != scene.key).nth(1).unwrap();
+    scene.server.run::<()>(&["SET", &scene.key, owner, "EX", "60"]);
+
+    gate.open();
+
+    let guard = call.await.unwrap().unwrap().expect("the holder is the caller itself");
+    assert!(ms(scene.server.run(&["PTTL", &scene.key])) >= guard.remaining());
 }

@@ -56,6 +56,7 @@ async fn second_wrong_answer_refuses_the_server_in_words() {
     for (replies, told) in [
         (vec![GONE, GONE], "nobody holds it"),
         (vec![GONE, RENEWED, "*1\r\n:3"], "another owner holds it"),
+        (vec![GONE, "*1\r\n:4"], "the key holds no lock"),
     ] {
         let text = refusal_of(&answering(&server, replies).0).await;
         assert!(text.contains(told), "{text}");
@@ -83,6 +84,7 @@ async fn routing_errors_in_several_self_tests_are_retried() {
         "-ERR request timeout",
         "-ERR no backend is available",
         "-CLUSTERDOWN The cluster is down",
+        "-MOVED 1 other.invalid:6379",
     ] {
         let (url, rehearsals) = answering(&server, [vec![GONE], vec![reply; 6]].concat());
 

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use distlock::LockRequest;
+use futures_util::future::join_all;
 use testkit::{Imitation, Proxy, RedisServer, eventually, patient};
 use tokio::time::sleep;
 
@@ -190,6 +191,27 @@ async fn postponed_self_test_runs_before_the_first_grant_of_each_kind() {
 
         assert!(error.to_string().contains("in the self-test"), "{scheme}{key}: {error}");
     }
+}
+
+#[tokio::test]
+async fn no_lock_is_granted_while_the_self_test_stays_postponed() {
+    // Without `HELLO` the server counts as a proxy, which gets concurrent read locks in a pipeline.
+    let server = RedisServer::with_arguments(&["--rename-command", "HELLO", ""]);
+    let proxy = Proxy::start(server.address());
+    proxy.include_self_test();
+    proxy.answer_all("DEL", "-OOM command not allowed");
+    let locks = patient(proxy.url()).wait(LONG).connect().await.unwrap();
+    let try_all = || join_all(["a", "b", "c", "d"].map(|key| locks.on(key).shared().try_acquire()));
+
+    // The first round also loads the script.
+    for _ in 0..2 {
+        for outcome in try_all().await {
+            assert!(outcome.unwrap_err().is_retryable());
+        }
+    }
+
+    proxy.heal();
+    locks.on("a").acquire().await.unwrap().release().await.unwrap();
 }
 
 #[tokio::test]

@@ -41,6 +41,21 @@ async fn subscriber_that_does_not_answer_its_heartbeat_is_replaced() {
     guard.check().unwrap();
 }
 
+#[tokio::test]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
+async fn idle_connection_that_does_not_answer_its_heartbeat_is_replaced() {
+    let server = RedisServer::start();
+    let proxy = Proxy::start(server.address());
+    let locks = patient(proxy.url()).response_timeout(SOON).wait(LONG).connect().await.unwrap();
+    let _guard = locks.on("stock").lease(HOUR).acquire().await.unwrap();
+
+    proxy.drop_next_reply("HELLO");
+
+    // No renewal is due for 20 minutes, but a lost connection makes the driver verify its locks.
+    let is_verified = async || locks.stats().locks.iter().any(|it| it.renewed > 0);
+    eventually("the lock is renewed on a new connection", 2 * LONG, is_verified).await;
+}
+
 /// Short, uncontended calls leave the driver idle. It could not log in again.
 #[tokio::test]
 #[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]

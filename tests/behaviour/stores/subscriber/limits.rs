@@ -163,3 +163,16 @@ impl Admin {
         calls.split(['=', ',']).nth(1).unwrap().parse().unwrap()
     }
 }
+
+/// In Redisson's format, one command subscribes to releases, and a second to distlock's own messages.
+#[tokio::test]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
+async fn redisson_client_subscribes_again_if_only_its_second_command_has_failed() {
+    let server = RedisServer::start();
+    let proxy = Proxy::start(server.address());
+    proxy.answer_next("SUBSCRIBE", "-OOM command not allowed");
+
+    let _locks = patient(format!("redisson+{}", proxy.url())).wait(LONG).connect().await.unwrap();
+
+    has_subscribers(&server, 1).await;
+}

@@ -97,3 +97,22 @@ impl Contenders {
 }
 
 const TIDY_FROM: usize = 1000;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backend::contract::{KEEP, lock};
+
+    #[test]
+    fn expired_contenders_are_forgotten_and_waiting_ones_are_kept() {
+        let contenders = Contenders::default();
+        contenders.add(&lock("waiting", "ours"), KEEP);
+
+        for number in 0..TIDY_FROM {
+            contenders.add(&lock(&number.to_string(), "ours"), Duration::ZERO);
+        }
+
+        let by_channel = &contenders.0.lock().by_channel;
+        assert!(by_channel.contains_key(&channel_of("waiting")) && by_channel.len() == 2);
+    }
+}

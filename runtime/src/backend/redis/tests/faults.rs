@@ -314,3 +314,33 @@ impl Way {
 }
 
 const WAYS: [Way; 4] = [Way::Exclusive, Way::Lone(2), Way::Member(0), Way::Member(2)];
+
+#[tokio::test]
+async fn server_without_eval_that_refuses_to_load_a_script_is_quoted() {
+    let server = RedisServer::start_with(&["--rename-command", "EVAL", ""]);
+    let proxy = Proxy::start(server.address());
+    let channel = backend_at(&proxy.url()).open().await.unwrap();
+    server.run::<()>(&["SCRIPT", "FLUSH"]);
+    proxy.answer_all("SCRIPT LOAD", "-ERR the cache is full");
+
+    assert_fails_for_now(channel.inspect(&"k".into()).await, "the cache is full");
+}
+
+/// A read-only client runs no self-test, whose writes would reveal the replica.
+#[tokio::test]
+async fn read_only_client_refuses_a_replica_behind_a_proxy_that_calls_itself_a_primary() {
+    let primary = RedisServer::start();
+    let replica =
+        RedisServer::start_with(&["--replicaof", "127.0.0.1", &primary.port().to_string()]);
+    let greeting = [("server", "redis"), ("version", "7.4.3"), ("role", "master")];
+    let proxy = testkit::Imitation::of_greeting(replica.address(), &greeting);
+    let mut config = config_from_url(&proxy.url()).unwrap();
+    config.settings.is_read_only = true;
+    let backend = RedisBackend::new(config);
+
+    // An attempt can also fail because it times out, or because the replica is loading its data.
+    testkit::eventually("the error names the replica", 3 * SLACK, async || {
+        backend.open().await.unwrap_err().message.contains("replica")
+    })
+    .await;
+}

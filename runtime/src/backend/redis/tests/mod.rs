@@ -1,6 +1,9 @@
 //! Cases that only Redis has: permissions, faults, old servers, runtimes that end.
 
+use std::fmt::Debug;
 use std::time::Duration;
+
+use testkit::Proxy;
 
 use super::*;
 use crate::backend::contract::server::{RedisServer, patient};
@@ -8,13 +11,15 @@ use crate::backend::contract::{
     CLAIM, Contender, Heard, KEEP, LEASE, eventually, granted_to, hold, kind_of, lock,
 };
 use crate::backend::{
-    Acquired, Backend, Channel, Contended, Issued, Released, Renewal, Renewed, StoreErrorKind,
-    StoreResult,
+    Acquired, Backend, Channel, Contended, Issued, Lock, Released, Renewal, Renewed,
+    StoreErrorKind, StoreResult,
 };
 
 mod acquires;
 mod admin;
 mod cluster;
+#[cfg(feature = "cluster")]
+mod cluster_faults;
 mod faults;
 mod fences;
 mod fuzz;
@@ -23,7 +28,12 @@ mod old;
 mod other_scripts;
 mod permissions;
 mod releases;
+mod replicas;
 mod runtimes;
+#[cfg(feature = "sentinel")]
+mod sentinels;
+mod wrappers;
+mod wrong_replies;
 
 #[cfg(unix)]
 #[tokio::test]
@@ -63,6 +73,27 @@ impl RedisServer {
 
 fn backend_at(url: &str) -> RedisBackend {
     RedisBackend::new(patient(config_from_url(url).unwrap()))
+}
+
+fn in_format(url: &str, format: LockFormat) -> Arc<dyn Backend> {
+    let config = RedisConfig { format, ..patient(config_from_url(url).unwrap()) };
+    match format {
+        LockFormat::Distlock => Arc::new(RedisBackend::new(config)),
+        LockFormat::Redisson => Arc::new(RedissonBackend::new(config)),
+    }
+}
+
+/// A read lock of `key`, for the owner with this `number`.
+fn reader(key: &str, number: u32) -> Lock {
+    lock(key, &format!("host:{number}/{number:032x}+0"))
+}
+
+/// Asserts that a request has failed with an error that names `cause`, and that allows a retry.
+#[track_caller]
+fn assert_fails_for_now<T: Debug>(outcome: StoreResult<T>, cause: &str) {
+    let error = outcome.expect_err(cause);
+    assert!(error.message.contains(cause), "{cause}: {error}");
+    assert_eq!(error.kind, StoreErrorKind::Unavailable, "{error}");
 }
 
 /// A backend with a short response timeout, for tests that silence the server.

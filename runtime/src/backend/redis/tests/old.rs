@@ -1,5 +1,6 @@
 //! Servers older than Redis 7.
 
+use futures_util::future::join_all;
 use testkit::Imitation;
 
 use super::*;
@@ -54,6 +55,17 @@ async fn acquires_use_a_script_if_the_self_test_finds_an_old_version() {
     // That was known before the first request, so nothing was resent.
     let calls: String = server.run(&["INFO", "commandstats"]);
     assert!(calls.contains("cmdstat_evalsha:calls=1,"), "{calls}");
+}
+
+#[tokio::test]
+async fn batch_of_acquires_that_meets_an_old_server_succeeds_when_it_is_repeated() {
+    let server = RedisServer::start();
+    let channel = backend_at(&old_for(&server, "k")).open().await.unwrap();
+    let locks = ["sent alone", "k1", "k2"].map(|key| lock(key, "ours"));
+    let acquire_all = || join_all(locks.iter().map(|lock| channel.acquire(lock, LEASE)));
+
+    assert_fails_for_now(acquire_all().await.remove(2), "syntax error");
+    assert_eq!(acquire_all().await.remove(2).unwrap(), Acquired::Granted);
 }
 
 /// The URL of a proxy that rejects `SET` with `NX` and `GET` like Redis before 7, for the keys with

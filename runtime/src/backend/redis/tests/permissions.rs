@@ -292,3 +292,16 @@ async fn a_forbidden_key_is_refused() {
     assert_eq!(kind_of(channel.release(&theirs, CLAIM).await), StoreErrorKind::Permanent);
     assert!(channel.is_open());
 }
+
+#[tokio::test]
+async fn read_only_client_is_refused_with_the_permission_that_it_lacks() {
+    let server = RedisServer::start();
+    server.run::<()>(&["ACL", "SETUSER", "default", "-pttl"]);
+    let mut config = server.config();
+    config.settings.is_read_only = true;
+
+    let error = RedisBackend::new(config).open().await.unwrap_err();
+
+    assert_eq!(error.kind, StoreErrorKind::Permanent);
+    assert!(error.message.ends_with("inspect locks: grant +pttl"), "{error}");
+}

@@ -6,7 +6,6 @@ use std::task::Poll;
 use futures_util::future::join_all;
 
 use super::*;
-use crate::backend::Lock;
 
 #[tokio::test]
 async fn releases_of_one_moment_share_a_command() {
@@ -151,6 +150,19 @@ async fn a_key_without_permissions_spoils_no_other_release() {
         answers.into_iter().map(|answer| answer.map_err(|error| error.kind)).collect();
     let freed = || Ok(Released::Freed);
     assert_eq!(kinds, [freed(), freed(), Err(StoreErrorKind::Permanent), freed()]);
+}
+
+/// The script may have freed a lock before it met the missing permission.
+#[tokio::test]
+async fn lock_that_is_gone_after_a_refused_batch_is_not_reported_as_lost() {
+    let server = RedisServer::start();
+    let rules = ["+@all", "~mine:*", "~distlock:*", "&*"];
+    let channel = server.backend_as("app", &rules).open().await.unwrap();
+    let locks = ["mine:sent alone", "theirs", "mine:gone"].map(|key| lock(key, "ours"));
+
+    let mut answers = join_all(locks.iter().map(|lock| channel.release(lock, CLAIM))).await;
+
+    assert_eq!(kind_of(answers.remove(2)), StoreErrorKind::Permanent);
 }
 
 /// Releases all locks concurrently. All but the first share a command.
