@@ -9,8 +9,13 @@
 )]
 
 use std::rc::Rc;
+use std::time::Duration;
 
-use distlock::{LockClient, LockError, distributed_lock};
+use async_trait::async_trait;
+use distlock::testing::MemoryStore;
+use distlock::{LockClient, LockError, LockErrorKind, distributed_lock};
+use testkit::woken_within;
+use tokio::time::sleep;
 
 use super::{held, with_default};
 
@@ -207,4 +212,30 @@ async fn instrument_works_above_and_below() {
         assert!(above_instrument(&client, 1, (2, 3)).await.unwrap());
     })
     .await;
+}
+
+/// `async_trait` needs a future that is `Send`, so this method does not get the usual locked future.
+#[tokio::test(start_paused = true)]
+async fn method_whose_value_is_not_send_is_cancelled_by_a_loss() {
+    #[async_trait]
+    trait Slow {
+        #[distributed_lock(key = "not-send", client = client)]
+        async fn slow(&self, client: &LockClient) -> Result<Rc<()>, LockError> {
+            sleep(Duration::from_secs(60)).await;
+            Ok(().into())
+        }
+    }
+    impl Slow for () {}
+    let store = MemoryStore::new();
+    let client = LockClient::builder().memory_store(store.clone()).build().unwrap();
+    let second = Duration::from_secs(1);
+    tokio::spawn(async move {
+        sleep(second).await;
+        store.lose("not-send");
+    });
+
+    let outcome = woken_within(2 * second, ().slow(&client)).await;
+
+    let error = outcome.expect("the loss wakes the call").unwrap_err();
+    assert_eq!(error.kind(), LockErrorKind::Lost { completed: false });
 }

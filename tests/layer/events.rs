@@ -11,7 +11,7 @@ use testkit::logged::ThreadLog;
 use testkit::{Data, RedisServer, eventually};
 use tracing::Level;
 
-use crate::kit::{SOON, ask, hold, post};
+use crate::kit::{SOON, ask, hold, post, with_header};
 use crate::own_answers::rejecting;
 
 /// Notes the level, the error and the message of each event of the library.
@@ -222,4 +222,32 @@ async fn timeout_names_its_key_before_any_hint() {
     for hint in ["likely self-deadlock", "while holding order:1", "outermost call"] {
         assert!(error.contains(hint), "{error}");
     }
+}
+
+#[tokio::test]
+async fn layer_with_a_key_function_warns_if_the_unlocked_fallback_answers_201() {
+    let notes = Notes(ThreadLog::listen());
+    let key = |_: &RequestHead<'_>| LockKey::literal("layer:created");
+    let layer = LockLayer::with_key(&LockClient::in_memory(), key);
+    layer.check_path("/any/{path}").unwrap();
+
+    ask(&Router::new().fallback(async || StatusCode::CREATED).layer(layer), post("/x")).await;
+
+    let [warning] = &notes.warnings()[..] else { panic!("one warning") };
+    assert!(warning.contains("LockLayer::lock_unmatched()"), "{warning}");
+}
+
+#[tokio::test]
+async fn request_that_a_key_function_logs_shows_no_query_and_no_header_value() {
+    let key = |request: &RequestHead<'_>| {
+        let shown = format!("{request:?}");
+        assert!(shown.contains("authorization") && !shown.contains("sesame"), "{shown}");
+        LockKey::literal("layer:shown")
+    };
+    let layer = LockLayer::with_key(&LockClient::in_memory(), key);
+    let app = Router::new().route("/", on_post(async |_: HeldLock| ()).route_layer(layer));
+
+    let answer = ask(&app, with_header(post("/?token=sesame"), "authorization", "sesame")).await;
+
+    assert_eq!(answer.status, StatusCode::OK);
 }

@@ -1,7 +1,10 @@
-//! Invalid key templates are rejected when the layer is built.
+//! Errors for key templates that are invalid, or that a request cannot fill.
 
+use axum::Router;
 use distlock::layer::LockLayer;
 use distlock::{LockClient, LockErrorKind};
+
+use crate::kit::{ask, post};
 
 #[test]
 fn template_that_cannot_be_is_an_error_that_says_what_to_write() {
@@ -30,4 +33,20 @@ fn template_that_cannot_be_is_an_error_that_says_what_to_write() {
 did you mean `<sku_id as u64>`?")]
 fn convenience_constructor_panics_with_the_same_text() {
     let _ = LockLayer::new(&LockClient::in_memory(), "layer:<sku_id as u65>");
+}
+
+#[tokio::test]
+async fn error_for_a_request_that_cannot_fill_the_template_says_why() {
+    for (template, cause) in [
+        ("layer:<query:id as i32>", "is not an integer of 32 bits"),
+        ("layer:<query:id as uuid>", "is not a UUID"),
+        ("layer:<sku_id>", "no route matches"),
+    ] {
+        let layer = LockLayer::new(&LockClient::in_memory(), template).lock_unmatched();
+        let layer = layer.on_rejected(|it| http::Response::new(it.error().to_string()));
+
+        let answer = ask(&Router::new().layer(layer), post("/skus?id=seven")).await;
+
+        assert!(answer.text().contains(cause), "{template}: {}", answer.text());
+    }
 }

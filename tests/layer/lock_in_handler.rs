@@ -6,7 +6,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::extract::Request;
 use axum::routing::post as on_post;
-use distlock::layer::LockLayer;
+use distlock::layer::{LockLayer, LockMissing};
 use distlock::settings::OnLost;
 use distlock::{HeldLock, LockClient, LockError, LockErrorKind, LockKey, distributed_lock};
 use http::{Extensions, StatusCode};
@@ -91,9 +91,17 @@ async fn request_used_after_its_handler_has_returned_has_no_lock() {
     // A handler that later receives this request does not run either.
     let unlocked = Router::new().route("/", on_post(|_: HeldLock| async { "ran" }));
     let mut late = post("/");
-    *late.extensions_mut() = extensions;
+    *late.extensions_mut() = extensions.clone();
     let answer = ask(&unlocked, late).await;
     assert_eq!(answer.status, StatusCode::SERVICE_UNAVAILABLE);
+    // Only a request that never had a lock gets the advice to mount the layer.
+    let explain = async |held: Result<HeldLock, LockMissing>| held.unwrap_err().to_string();
+    for (extensions, is_advised) in [(extensions, false), (Extensions::new(), true)] {
+        let mut request = post("/");
+        *request.extensions_mut() = extensions;
+        let answer = ask(&Router::new().route("/", on_post(explain)), request).await;
+        assert_eq!(answer.text().contains("mount a LockLayer"), is_advised, "{}", answer.text());
+    }
 }
 
 #[distributed_lock(key = "layer:attribute", client = client, wait = "0s")]

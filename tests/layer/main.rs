@@ -36,4 +36,5 @@ mod request_deadline;
 mod routes_page;
 mod service_not_ready;
 mod services_without_http;
+mod slow_release;
 mod wrong_key_or_no_lock;

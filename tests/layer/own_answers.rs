@@ -17,7 +17,17 @@ pub(crate) fn rejecting(status: StatusCode) -> Router {
 
 #[tokio::test]
 async fn key_function_rejects_with_a_status_of_its_own() {
-    for (status, grpc_status) in [(401, "16"), (403, "7"), (418, "9"), (502, "13")] {
+    for (status, grpc_status) in [
+        (400, "3"),
+        (401, "16"),
+        (403, "7"),
+        (404, "5"),
+        (409, "10"),
+        (418, "9"),
+        (429, "8"),
+        (502, "13"),
+        (504, "4"),
+    ] {
         let app = rejecting(StatusCode::from_u16(status).unwrap());
 
         let answer = ask(&app, post("/cart")).await;

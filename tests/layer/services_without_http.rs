@@ -86,3 +86,14 @@ async fn dropped_call_releases() {
 
     eventually("the lock is free", SOON, async || holder().await.is_none()).await;
 }
+
+#[tokio::test]
+async fn error_of_the_key_function_goes_to_the_fallback_and_the_service_does_not_run() {
+    let service = service_fn(async |()| Ok::<_, LockError>("the service ran"));
+    let key = |(): &()| Err::<LockKey, _>(LockError::from_kind(LockErrorKind::InvalidKey));
+    let layer = LockCallsLayer::new(&LockClient::in_memory(), key, Err);
+
+    let error = layer.layer(service).oneshot(()).await.unwrap_err();
+
+    assert_eq!(error.kind(), LockErrorKind::InvalidKey);
+}

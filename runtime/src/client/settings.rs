@@ -276,4 +276,10 @@ mod tests {
             assert!(!format!("{:?}", ClientSettings::new(url)).contains("secret"), "{url}");
         }
     }
+
+    #[test]
+    fn null_leaves_a_setting_at_its_default() {
+        let json = r#"{"url": "memory:", "wait": null}"#;
+        assert_eq!(serde_json::from_str::<ClientSettings>(json).unwrap().wait, None);
+    }
 }

@@ -122,13 +122,7 @@ async fn ask_all(
     let mut outcome: Outcome = Err(late("the store did not answer a renewal in time"));
     while let Some(answer) = requests.next().await {
         match (&mut outcome, answer) {
-            (Ok(replies), Ok(more)) => {
-                for (reply, other) in replies.iter_mut().zip(more) {
-                    if *reply == Renewed::Unanswered {
-                        *reply = other;
-                    }
-                }
-            }
+            (Ok(replies), Ok(more)) => fill_unanswered(replies, more),
             (Ok(_), Err(_)) | (Err(_), Err(RenewalFailure { is_timeout: true, .. })) => {}
             (Err(_), answer) => outcome = answer,
         }
@@ -137,6 +131,14 @@ async fn ask_all(
         }
     }
     outcome
+}
+
+fn fill_unanswered(replies: &mut [Renewed], more: Vec<Renewed>) {
+    for (reply, other) in replies.iter_mut().zip(more) {
+        if *reply == Renewed::Unanswered {
+            *reply = other;
+        }
+    }
 }
 
 /// Asks on the callers' channels once half of the time for `batch` is over. Returns the first reply,
@@ -251,3 +253,18 @@ pub(super) const LARGEST_BATCH: usize = 50;
 /// How long the next command waits for the answer to the last one: longer than a command takes on
 /// the same machine or in the same rack.
 const PATIENCE: Duration = Duration::from_millis(2);
+
+#[cfg(test)]
+mod tests {
+    use super::fill_unanswered;
+    use crate::backend::Renewed::{Renewed, Taken, Unanswered};
+
+    #[test]
+    fn reply_on_a_second_channel_counts_only_for_holds_without_a_reply() {
+        let mut replies = [Taken, Renewed, Unanswered];
+
+        fill_unanswered(&mut replies, vec![Renewed, Unanswered, Renewed]);
+
+        assert_eq!(replies, [Taken, Renewed, Renewed]);
+    }
+}

@@ -368,6 +368,17 @@ mod tests {
         HoldState::new(Granted::new(now, LEASE), now, max_hold)
     }
 
+    /// A renewal can wait for its batch after it has become due.
+    #[test]
+    fn renewal_is_not_sent_once_the_deadline_or_max_hold_has_passed() {
+        for max_hold in [None, Some(LEASE / 2)] {
+            let mut hold = hold_from(at(0), max_hold);
+
+            assert!(hold.next_renewal(at(4_000)).is_some());
+            assert_eq!(hold.next_renewal(at(0) + max_hold.unwrap_or(LEASE)), None);
+        }
+    }
+
     #[test]
     fn renews_a_third_into_the_lease() {
         let mut hold = hold_from(at(0), None);

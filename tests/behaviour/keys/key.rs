@@ -1,6 +1,7 @@
 //! Keys, through the public API.
 
 use std::collections::HashMap;
+use std::fmt;
 
 use distlock::{LockErrorKind, LockKey, lock_key, lock_template};
 
@@ -25,4 +26,21 @@ fn keys_are_equal_and_found_in_a_map_by_their_text_alone() {
     }
     assert_ne!(STOCK.key(&7), STOCK.key(&8));
     assert_eq!(LockKey::literal("<invalid>"), LockKey::verbatim("<invalid>"));
+}
+
+/// If `Display` fails half-way, the truncated key could name another item.
+#[test]
+fn value_whose_display_fails_makes_the_key_invalid() {
+    struct Failing;
+    impl fmt::Display for Failing {
+        fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            f.write_str("7").and(Err(fmt::Error))
+        }
+    }
+    let sku_id = Failing;
+
+    let error = lock_key!("stock:<sku_id>").check().unwrap_err();
+
+    assert_eq!(error.kind(), LockErrorKind::InvalidKey);
+    assert!(error.to_string().contains("Display implementation of <sku_id>"), "{error}");
 }

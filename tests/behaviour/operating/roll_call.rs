@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use testkit::{Cluster, RedisServer, patient};
+use testkit::{Cluster, RedisServer, eventually, patient};
 
 use crate::common::{LONG, LockText};
 
@@ -18,6 +18,22 @@ async fn clients_of_a_redis_cluster_name_their_locks() {
     let cluster = Cluster::start();
     fill(cluster.server(0), &cluster.key_at(0, "cache")).await;
     clients_name_their_locks(&cluster.url()).await;
+}
+
+/// A `LockClient` that gets too many roll calls also answers without its locks. Without any answer, it
+/// would look dead.
+#[tokio::test]
+async fn roll_call_for_no_locks_is_answered_with_the_presence_of_the_client() {
+    let server = RedisServer::start();
+    let locks = patient(server.url()).wait(LONG).connect().await.unwrap();
+    let _guard = locks.on("stock").acquire().await.unwrap();
+    let id = "7".repeat(32);
+
+    server.run::<()>(&["PUBLISH", "distlock:all", &format!("report\n{id}\n0\nunder\n")]);
+
+    let answers = || server.run::<Vec<String>>(&["KEYS", &format!("*{id}*")]);
+    eventually("it answers", LONG, async || !answers().is_empty()).await;
+    assert_eq!(server.run::<usize>(&["ZCARD", &answers()[0]]), 1);
 }
 
 /// Adds so many keys that a search takes at least eight seconds.

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use distlock::blocking::{BlockingClient, BlockingGuard};
 use distlock::settings::LockOptions;
+use distlock::testing::MemoryStore;
 use distlock::{LockClient, LockError, LockErrorKind, LockKey, distributed_lock};
 use futures_util::FutureExt;
 use testkit::{
@@ -254,4 +255,22 @@ fn a_call_sends_two_commands_and_a_nested_one_none() {
     // Only those with the key: a connection may still be opening, and has commands of its own.
     let sent: Vec<_> = commands.iter().filter(|command| command.contains("stock")).collect();
     assert_eq!(sent.len(), 2, "{commands:?}");
+}
+
+#[test]
+fn try_lock_returns_an_outage_as_an_error_and_not_as_a_busy_lock() {
+    let store = MemoryStore::new();
+    let locks = LockClient::builder().memory_store(store.clone()).build().unwrap().blocking();
+    store.go_down();
+
+    assert_eq!(locks.lock(key("stock")).try_acquire().unwrap_err().kind(), LockErrorKind::Backend);
+}
+
+#[test]
+fn blocking_extend_lengthens_the_lease() {
+    let guard = client(&Store::redis()).lock(key(&unique_key("blocking"))).acquire().unwrap();
+
+    guard.blocking_extend(Duration::from_secs(3_600)).unwrap();
+
+    assert!(guard.remaining() > Duration::from_secs(3_000));
 }

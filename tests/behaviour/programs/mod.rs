@@ -3,6 +3,7 @@
 mod blocking;
 #[cfg(unix)]
 mod forks;
+mod misuse;
 pub(crate) mod processes;
 mod program_end;
 mod runtime_end;

@@ -5,6 +5,7 @@
 //! other modules set up the rarer cases one by one.
 
 mod connection;
+mod in_flight;
 mod losses;
 mod network;
 mod releases;

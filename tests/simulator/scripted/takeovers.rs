@@ -113,3 +113,16 @@ fn forced_unlock_that_arrives_late_leaves_no_lock() {
         network.expect_free_after(REPEATED).await;
     });
 }
+
+#[test]
+fn attach_whose_reply_takes_most_of_the_lease_fails_and_gives_the_lock_back() {
+    play(async |network| {
+        let guard = network.other().lock(key()).acquire().await.unwrap();
+        let detached = guard.detach(LEASE).await.unwrap();
+        network.next("replace", Fault::SlowReply(LEASE * 2 / 3));
+
+        network.client().await.attach(&detached).await.unwrap_err();
+
+        drop(network.other().attach(&detached).await.unwrap());
+    });
+}

@@ -66,6 +66,20 @@ impl Wake for CountingWaker {
 }
 
 #[test]
+fn expired_grant_is_not_passed_to_a_waiter() {
+    let mut waiters = waiters();
+    let lock = Lock::new("stock:lock:7".into(), "test/first".into());
+    assert!(matches!(waiters.enter(&lock.key, SETTINGS, Waker::noop()), Admission::Try(_)));
+    waiters.try_granted(&lock, Timestamp::ZERO);
+    assert!(matches!(waiters.enter(&lock.key, SETTINGS, Waker::noop()), Admission::Wait(..)));
+    let expired = Granted::new(Timestamp::ZERO, LEASE);
+    let now = expired.deadline();
+
+    assert!(!waiters.pass_on(&lock, expired, now));
+    assert!(waiters.pass_on(&lock, Granted::new(now, LEASE), now));
+}
+
+#[test]
 fn waiter_that_is_polled_just_after_its_offer_ended_is_woken_again() {
     let mut waiters = waiters();
     let lock = Lock::new("stock:lock:7".into(), "test/first".into());
