@@ -29,7 +29,11 @@ pub(super) async fn page(
     let locks = found.into_iter().map(|(key, mut holders)| async move {
         if is_group(&holders[0].owner) {
             let request = Request::look(&key, HOLDERS_IN_LIST);
-            holders = connection.request(request, admin_reply::occupancy).await?.holders;
+            holders = match connection.send_if_served(&request).await? {
+                Some(reply) => admin_reply::occupancy(reply, connection.state())?.holders,
+                // The slot is moving, so the list misses this lock.
+                None => Vec::new(),
+            };
         }
         Ok((key, holders))
     });
@@ -53,8 +57,10 @@ async fn held(connection: &Arc<Connection>, keys: &[Arc<str>]) -> StoreResult<He
     // Declared keys may have to share a slot or a shard, so each key gets a script of its own.
     let scripts = keys.chunks(1).map(|key| async move {
         match connection.send(&Request::held(key, Declared::All, format)).await {
-            // The slot has moved: the lock is in the list of another node.
-            Err(failure) if failure.redirect.is_some() => Ok(Vec::new()),
+            // The script for undeclared keys skips these keys too.
+            Err(failure) if failure.redirect.is_some() || failure.is_key_forbidden => {
+                Ok(Vec::new())
+            }
             reply => admin_reply::held(&reply?, key, connection.state()),
         }
     });

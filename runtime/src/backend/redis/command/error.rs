@@ -161,6 +161,11 @@ pub(crate) fn is_forbidden(error: &RedisError) -> bool {
     code(error) == "NOPERM"
 }
 
+/// Whether the user may run a script, but not on one of its keys.
+pub(crate) fn is_key_forbidden(error: &RedisError) -> bool {
+    is_forbidden(error) && detail(error).contains("permissions to access")
+}
+
 /// Whether the server does not know a command, or the user may not run it.
 pub(crate) fn is_unsupported(error: &RedisError) -> bool {
     is_forbidden(error) || is_unknown_command(error)

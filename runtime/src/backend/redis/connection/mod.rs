@@ -89,6 +89,8 @@ pub(crate) struct Failure {
     pub(crate) is_split: bool,
     /// The server answered with an error that is about this request, and not about its own state.
     pub(crate) is_refusal: bool,
+    /// The user may run the script, but not on one of its keys.
+    pub(crate) is_key_forbidden: bool,
 }
 
 impl Connection {
@@ -283,6 +285,7 @@ impl Connection {
             redirect: error::redirect(&error),
             is_split: error::is_split(&error),
             is_refusal: error::is_about_request(&error),
+            is_key_forbidden: error::is_key_forbidden(&error),
             error: self.failed(&error),
         })
     }
@@ -406,6 +409,6 @@ impl From<Failure> for StoreError {
 
 impl From<StoreError> for Failure {
     fn from(error: StoreError) -> Self {
-        Self { error, redirect: None, is_split: false, is_refusal: false }
+        Self { error, redirect: None, is_split: false, is_refusal: false, is_key_forbidden: false }
     }
 }

@@ -49,9 +49,10 @@ async fn locks_are_listed_where_a_script_must_declare_its_keys() {
         }
         has("moved").then(|| "-MOVED 1 other.invalid:6379".to_owned())
     });
-    for key in ["a", "b", "moved"] {
+    for key in ["a", "b", "forbidden", "moved"] {
         server.run::<()>(&["SET", key, &owner(1), "EX", "600"]);
     }
+    server.run::<()>(&["ACL", "SETUSER", "default", "resetkeys", "~[abm]*", "~distlock:*"]);
 
     let page = admin(backend_at(&proxy.url())).await.list(&"".into(), "".into()).await.unwrap();
 

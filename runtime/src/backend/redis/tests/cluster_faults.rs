@@ -63,6 +63,26 @@ async fn read_lock_that_cannot_join_while_its_slot_moves_is_not_reported_as_busy
 }
 
 #[tokio::test]
+async fn read_lock_whose_slot_moves_does_not_fail_the_list_of_the_other_locks() {
+    let cluster = start();
+    let admin = open(config(&cluster, 0)).await.unwrap().into_admin().unwrap();
+    // The first node serves "b", and the last one serves "a".
+    for (number, key) in [(1, "b"), (2, "b"), (3, "a")] {
+        hold(&*admin, &reader(key, number)).await;
+    }
+    let _moving = cluster.begin_to_move("b", 0, 1);
+
+    let (mut listed, mut next) = (Vec::new(), Some("".into()));
+    while let Some(from) = next {
+        let page = admin.list(&"".into(), from).await.unwrap();
+        listed.extend(page.locks.into_iter().map(|(key, _)| key));
+        next = page.next;
+    }
+
+    assert!(listed.contains(&"a".into()), "{listed:?}");
+}
+
+#[tokio::test]
 async fn renewals_that_no_node_executes_fail_with_the_cause() {
     let cluster = start();
     let (channel, proxy) = (open(config(&cluster, 0)).await.unwrap(), cluster.proxy(0));
