@@ -273,6 +273,15 @@ mod tests {
         }
     }
 
+    /// Number 2048 would give the same token as number 0 of the next millisecond.
+    #[test]
+    #[cfg(feature = "cluster")]
+    fn counter_beyond_the_last_number_of_its_millisecond_gives_no_token() {
+        let reply = Value::BulkString(b"1796089214205-2048".to_vec());
+        let error = next_token(&reply, &ConnectionState::unconnected()).unwrap_err();
+        assert!(error.message.contains("too far behind"), "{error}");
+    }
+
     #[test]
     fn a_value_without_ttl_is_no_lock() {
         let reply = |ttl| Value::Array(vec![Value::BulkString(b"x".to_vec()), Value::Int(ttl)]);

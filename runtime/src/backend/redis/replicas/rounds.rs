@@ -293,3 +293,17 @@ fn forbidden(error: StoreError) -> StoreError {
 
 /// The number of renewals at which a round is full. Equal to the driver's largest batch.
 const LARGEST_ROUND: usize = 100;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn caller_whose_locks_got_no_reply_fails_although_its_round_was_acknowledged() {
+        let reply = Ok((vec![Renewed::Renewed, Renewed::Unanswered], 1));
+        let requirement = Requirement { replicas: 1, within: Duration::ZERO };
+
+        assert_eq!(result_for(&reply, requirement, 0..1).unwrap(), [Renewed::Renewed]);
+        assert!(result_for(&reply, requirement, 1..2).is_err());
+    }
+}
