@@ -158,6 +158,10 @@ mod mysql {
     async fn refusal_keeps_the_text_of_the_server_and_a_user_that_has_a_password() {
         let server = MariadbServer::start();
         let admin = server.url("mysql");
+        // For an unknown user, MySQL picks an authentication plugin at random, and its error varies.
+        for user in ["app:PW", "app"] {
+            mysql_query(&admin, &format!("CREATE USER '{user}'@localhost IDENTIFIED BY 'other'"));
+        }
 
         for (login, user) in [("app%3APW", "***"), ("app:PW", "app")] {
             let error = failure(&admin.replacen("root", login, 1)).await;
