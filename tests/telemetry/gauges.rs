@@ -75,7 +75,8 @@ async fn events_of_a_known_name_are_there_before_the_first_one() {
     let gone = || scraped(r#"distlock_failed_releases_total{cause="gone"}"#);
 
     // Another thread registers them, one after the other.
-    eventually("they are there", SOON, async || lost().and(unlocked()).and(gone()).is_some()).await;
+    let are_there = async || ![lost(), unlocked(), gone()].contains(&None);
+    eventually("they are there", SOON, are_there).await;
     assert_eq!([lost(), unlocked(), gone()], [Some(0.0); 3]);
 
     // Make no call for longer than the exporter's idle timeout.
