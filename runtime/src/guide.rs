@@ -313,6 +313,12 @@ pub mod testing_in_depth {}
 #[doc = include_str!("../docs/waiting.md")]
 pub mod waiting {}
 
+/// The macros' warnings: how to silence one, and which mistakes they miss.
+///
+#[doc = include_str!("links.md")]
+#[doc = include_str!("../docs/warnings.md")]
+pub mod warnings {}
+
 /// Locks in ZooKeeper: one session carries all locks of a process.
 ///
 #[doc = include_str!("links.md")]
