@@ -248,6 +248,10 @@ impl LockLayer {
     /// have a [`HeldLock`](crate::HeldLock) in their extensions only if an outer layer has locked
     /// them.
     ///
+    /// Inside axum's `nest`, the condition sees the path without its prefix. So in a router that is
+    /// nested at `/api`, a test for `/api/orders` never holds, and **no request is locked**. Test for
+    /// `/orders` instead.
+    ///
     /// Defaults to all requests.
     ///
     /// ```
@@ -361,6 +365,10 @@ impl LockLayer {
     /// the layer asks for the lock only after the body has arrived. The request is rejected before it
     /// sends its body only if the queue is full, the key is invalid, or its declared length exceeds
     /// `max_body_size`.
+    ///
+    /// If an upload breaks off, the layer still takes the lock, and passes the body's error on. Such
+    /// a request uses up `min_hold`, even if an extractor rejects it and the handler never runs. To
+    /// avoid that, set `min_hold` with the attribute on the handler, which runs after the extractors.
     ///
     /// **Call it last**, as in `.wait(..).buffered()`: the result has only the setters for the body.
     pub fn buffered(self) -> BufferedLockLayer {

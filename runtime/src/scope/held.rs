@@ -51,9 +51,12 @@ impl HeldLock {
         Self { frames }
     }
 
-    /// Whether the lock, or any of several keys, has expired, was taken over, has reached
-    /// `max_hold`, or was released. Once true, it stays true. It checks the local deadline, so it
-    /// is correct even if the process was frozen until now.
+    /// Whether the lock, or any of several keys, is known to have ended: it has expired, was taken
+    /// over, has reached `max_hold`, or was released. Once true, it stays true.
+    ///
+    /// It checks the local deadline, so it notices a lease that ended while the process was frozen.
+    /// But it does not ask the store, so `false`
+    /// [does not rule out a second holder](crate::guide::guarantees#not-guaranteed).
     #[must_use]
     pub fn is_lost(&self) -> bool {
         self.frames().any(|frame| frame.over().is_some())
@@ -244,7 +247,11 @@ impl HeldLock {
         &self.first().lease().lock().owner
     }
 
-    /// Fails if the lock is lost. Call it before a step that must not run without the lock.
+    /// Fails if the lock is known to be lost. Call it between the steps of your work, to stop early.
+    ///
+    /// It does not ask the store. If the store has lost the lock, it can return `Ok` beside a second
+    /// holder, so your database must still
+    /// [reject late writes](crate::guide::guarantees#not-guaranteed).
     ///
     /// # Errors
     ///

@@ -81,6 +81,9 @@ impl<'a> RequestHead<'a> {
     /// Returns the single value of a header, or of a gRPC metadata entry. If there is no `host`
     /// header, as in HTTP/2, the authority of the URI takes its place.
     ///
+    /// HTTP/2 can split a request's cookies over several `cookie` headers, which this method rejects
+    /// as repeated. For a key from a cookie, search all values of `headers().get_all("cookie")`.
+    ///
     /// # Errors
     ///
     /// `InvalidKey`: the header is missing, repeated, or not visible ASCII.
