@@ -4,11 +4,13 @@
 //! than the lease. A second process gets the lock and sells. Then the first resumes. Nothing can
 //! stop it before its next await, so it writes a value computed from stale stock. The example runs
 //! twice: with a plain row, which loses the second process's sale, and with a row that each holder
-//! stamps with its fencing token before it reads:
+//! stamps with its fencing token and its owner before it reads. The owner tells two holders apart
+//! if two Redis primaries have given them the same token.
 //!
 //! ```sql
-//! UPDATE stock SET fence = ?2 WHERE sku_id = ?1 AND fence <= ?2 RETURNING items;
-//! UPDATE stock SET items = ?3 WHERE sku_id = ?1 AND fence = ?2;
+//! UPDATE stock SET fence = ?2, holder = ?3
+//!     WHERE sku_id = ?1 AND (fence < ?2 OR (fence = ?2 AND holder = ?3)) RETURNING items;
+//! UPDATE stock SET items = ?4 WHERE sku_id = ?1 AND fence = ?2 AND holder = ?3;
 //! ```
 //!
 //! ```sh
@@ -99,8 +101,8 @@ fn tell_the_story(write: Write) -> Result<RunResult> {
     let folder = TempDir::with_prefix("fenced-store-")?;
     let file = folder.path().join("shop.sqlite");
     open(&file)?.execute_batch(&format!(
-        "CREATE TABLE stock (sku_id INTEGER PRIMARY KEY, items INTEGER, fence INTEGER);
-         INSERT INTO stock VALUES ({SKU_ID}, {ITEMS}, 0);"
+        "CREATE TABLE stock (sku_id INTEGER PRIMARY KEY, items INTEGER, fence INTEGER, holder TEXT);
+         INSERT INTO stock VALUES ({SKU_ID}, {ITEMS}, 0, NULL);"
     ))?;
 
     let child = Command::new(env::current_exe()?)
@@ -181,20 +183,23 @@ async fn sell(
     let token = held.fencing_token().await?;
     // From here to the end there is no await: this is one poll.
     let database = open(file)?;
-    let fence = token.as_i64();
-    let stamp = "UPDATE stock SET fence = ?2 WHERE sku_id = ?1 AND fence <= ?2 RETURNING items";
+    let (fence, owner) = (token.as_i64(), held.owner());
+    let stamp = "UPDATE stock SET fence = ?2, holder = ?3
+        WHERE sku_id = ?1 AND (fence < ?2 OR (fence = ?2 AND holder = ?3)) RETURNING items";
     let read = match write {
-        Write::Fenced => database.query_row(stamp, [sku_id, fence], |row| row.get(0)).optional()?,
+        Write::Fenced => {
+            database.query_row(stamp, (sku_id, fence, owner), |row| row.get(0)).optional()?
+        }
         Write::Plain => Some(items(&database)?),
     };
-    // If a statement changes no row, a later holder has stamped it.
+    // If a statement changes no row, another holder has stamped it.
     let Some(items) = read else { return Ok((token, false)) };
     println!("{name}: has the lock with token {token}, and reads {items} items");
     thread::sleep(work);
     let rows = match write {
         Write::Fenced => database.execute(
-            "UPDATE stock SET items = ?3 WHERE sku_id = ?1 AND fence = ?2",
-            [sku_id, fence, items - 1],
+            "UPDATE stock SET items = ?4 WHERE sku_id = ?1 AND fence = ?2 AND holder = ?3",
+            (sku_id, fence, owner, items - 1),
         ),
         Write::Plain => {
             database.execute("UPDATE stock SET items = ?2 WHERE sku_id = ?1", [sku_id, items - 1])

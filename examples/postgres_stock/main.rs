@@ -145,7 +145,8 @@ const NEW_SHOP: &str = "
         sku_id bigint PRIMARY KEY,
         items bigint NOT NULL,
         version bigint NOT NULL DEFAULT 0,
-        fence bigint NOT NULL DEFAULT 0
+        fence bigint NOT NULL DEFAULT 0,
+        holder text
     )";
 
 const NO_SERVER: &str = "\

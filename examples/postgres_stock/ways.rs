@@ -65,14 +65,16 @@ async fn row_lock(database: &mut Client, sku_id: i64) -> Result<Sale> {
 }
 
 /// One caller at a time, for work that no transaction covers, such as a file or a call to another
-/// service. The caller occupies no connection while it waits or works. The row learns the fencing
-/// token before it is read, and from then on rejects the write of an earlier holder.
+/// service. The caller occupies no connection while it waits or works. The row is stamped with the
+/// fencing token and the owner before it is read, and then accepts only a write that has both.
 #[distributed_lock(key = "stock:lock:<sku_id>", wait = "30s", fencing = true, guard = held)]
 async fn distributed(database: &Client, sku_id: i64) -> Result<Sale> {
-    let token = held.fencing_token().await?.as_i64();
-    let sql = "UPDATE distlock_example.stock SET fence = $2 WHERE sku_id = $1 AND fence <= $2 \
-               RETURNING items";
-    let Some(row) = database.query_typed_opt(sql, &numbers(&[sku_id, token])).await? else {
+    let (token, owner) = (held.fencing_token().await?.as_i64(), held.owner());
+    let mut values: Vec<(&(dyn ToSql + Sync), Type)> =
+        vec![(&sku_id, Type::INT8), (&token, Type::INT8), (&owner, Type::TEXT)];
+    let sql = "UPDATE distlock_example.stock SET fence = $2, holder = $3 \
+               WHERE sku_id = $1 AND (fence < $2 OR (fence = $2 AND holder = $3)) RETURNING items";
+    let Some(row) = database.query_typed_opt(sql, &values).await? else {
         return Ok(Sale::Repeat);
     };
     let items: i64 = row.get(0);
@@ -80,8 +82,11 @@ async fn distributed(database: &Client, sku_id: i64) -> Result<Sale> {
         return Ok(Sale::SoldOut);
     }
     work().await;
-    let sql = "UPDATE distlock_example.stock SET items = $3 WHERE sku_id = $1 AND fence = $2";
-    let rows = database.execute_typed(sql, &numbers(&[sku_id, token, items - 1])).await?;
+    let left = items - 1;
+    values.push((&left, Type::INT8));
+    let sql = "UPDATE distlock_example.stock SET items = $4 \
+               WHERE sku_id = $1 AND fence = $2 AND holder = $3";
+    let rows = database.execute_typed(sql, &values).await?;
     Ok(if rows == 1 { Sale::Sold } else { Sale::Repeat })
 }
 

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use testkit::{PostgresServer, RedisServer, example};
+use testkit::{PostgresServer, RedisServer, example, postgres_query};
 
 #[test]
 fn oversell_sells_what_it_has_on_redis() {
@@ -49,6 +49,26 @@ fn fenced_store_loses_a_sale_without_tokens_and_none_with_them() {
 fn postgres_stock_sells_what_it_has_in_each_way() {
     let server = PostgresServer::start();
     let said = told(example("postgres_stock").arg(server.url("postgres")));
+
+    assert!(said.contains("distributed lock      200"), "{said}");
+}
+
+/// An interrupted run of the example of 0.1.10 leaves this table behind.
+#[test]
+fn postgres_stock_replaces_a_table_that_has_no_holder_column() {
+    let server = PostgresServer::start();
+    let url = server.url("postgres");
+    let left_behind = "CREATE SCHEMA distlock_example;
+        CREATE TABLE distlock_example.stock (
+            sku_id bigint PRIMARY KEY,
+            items bigint NOT NULL,
+            version bigint NOT NULL DEFAULT 0,
+            fence bigint NOT NULL DEFAULT 0
+        );
+        INSERT INTO distlock_example.stock VALUES (7, 120, 0, 3624183512268800)";
+    postgres_query(&url, left_behind);
+
+    let said = told(example("postgres_stock").arg(&url));
 
     assert!(said.contains("distributed lock      200"), "{said}");
 }
