@@ -5,12 +5,12 @@
 
 use std::fmt;
 
-/// A fencing token: higher than every token of the same key that was issued in an earlier hold.
+/// A fencing token: a number that the store raises for each new holder of a key.
 ///
 /// No lock can stop a write that arrives after somebody else got the lock, such as that of a
-/// process that was frozen. The storage can, if each holder stamps the row with its token **before
-/// it reads**, and writes only while the row has that stamp. [The manual](crate::guide::fencing) has
-/// the statements, and the rules.
+/// process that was frozen. The storage can, if each holder stamps the row with its token and its
+/// [owner](crate::HeldLock::owner) **before it reads**, and writes only while the row has both.
+/// [The manual](crate::guide::fencing) has the statements, and the rules.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {
@@ -27,41 +27,54 @@ use std::fmt;
 ///
 /// # To another service
 ///
-/// If the storage is behind another service, send the token with the request, under the name
-/// [`HEADER`](Self::HEADER):
+/// If the storage is behind another service, send the token and the owner with each read and write.
+/// The token goes under the name [`HEADER`](Self::HEADER), and the owner under a name of your choice:
 ///
 #[cfg_attr(feature = "tonic", doc = "```")]
 #[cfg_attr(not(feature = "tonic"), doc = "```ignore")]
 /// # fn demo(
 /// #     token: distlock::FencingToken,
+/// #     held: distlock::HeldLock,
 /// #     mut http_request: http::Request<()>,
 /// #     mut grpc_request: tonic::Request<()>,
 /// # ) -> Option<u64> {
 /// use distlock::FencingToken;
 ///
-/// // As an HTTP header, and as metadata of a gRPC request:
-/// http_request.headers_mut().insert(FencingToken::HEADER, token.get().into());
-/// grpc_request.metadata_mut().insert(FencingToken::HEADER, token.get().into());
+/// const OWNER: &str = "x-fencing-owner";
 ///
-/// // The other side hands the number on to its storage.
+/// // As HTTP headers, and as metadata of a gRPC request:
+/// http_request.headers_mut().insert(FencingToken::HEADER, token.get().into());
+/// http_request.headers_mut().insert(OWNER, held.owner().parse().ok()?);
+/// grpc_request.metadata_mut().insert(FencingToken::HEADER, token.get().into());
+/// grpc_request.metadata_mut().insert(OWNER, held.owner().parse().ok()?);
+///
+/// // The other side passes both values to its storage.
 /// let token: u64 = http_request.headers().get(FencingToken::HEADER)?.to_str().ok()?.parse().ok()?;
+/// let owner = http_request.headers().get(OWNER)?.to_str().ok()?;
 /// let token: u64 = grpc_request.metadata().get(FencingToken::HEADER)?.to_str().ok()?.parse().ok()?;
+/// let owner = grpc_request.metadata().get(OWNER)?.to_str().ok()?;
 /// # Some(token)
 /// # }
 /// ```
 ///
 /// # What is guaranteed
 ///
-/// The tokens of a key increase from hold to hold, regardless of the store's clock. On Redis, in
-/// databases and in files they increase even if the store's counter is lost (a restart without
-/// data, failover to a lagging replica), as long as the granting server's clock is not behind the
-/// last token. [The manual](crate::guide::fencing#when-tokens-go-back) has each store and event.
+/// While the store has one primary, the tokens of a key increase from hold to hold, regardless of
+/// the store's clock. On Redis, in databases and in files they increase even if the store's counter
+/// is lost (a restart without data, failover to a lagging replica), as long as the granting
+/// server's clock is not behind the last token.
+/// [The manual](crate::guide::fencing#when-tokens-go-back) has each store and event.
+///
 /// Within one hold, nested calls included, the token stays the same. It fits in 53 bits, so JSON
 /// numbers, SQL `BIGINT`s and Lua represent it exactly.
 ///
 /// # What is not
 ///
 /// Tokens need not be consecutive, or comparable between keys.
+///
+/// A token need not be unique. During a [network
+/// partition](crate::guide::outages#network-partitions), two Redis primaries issue tokens
+/// independently, so two holders can have the same token. Their owners tell them apart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct FencingToken(u64);
 

@@ -19,6 +19,7 @@ pub(crate) fn routes(db: PgPool) -> Router {
     Router::new()
         .route("/lock-alone/skus/{sku_id}/buy/{order_id}", post(buy))
         .route("/no-stamp/skus/{sku_id}/buy/{order_id}", post(buy_with_the_token_in_the_write))
+        .route("/no-owner/fenced/skus/{sku_id}/buy/{order_id}", post(buy_without_the_owner))
         .route("/lock-alone/checkout/{order_id}", post(check_out))
         .route("/lock-alone/skus/{sku_id}/revenue", get(revenue))
         .route("/lock-alone/orders/{order_id}/pay", post(pay))
@@ -45,6 +46,23 @@ async fn buy_with_the_token_in_the_write(
     let write = "UPDATE stock SET items = $2, fence = $3 WHERE sku_id = $1 AND fence <= $3";
     let written = sqlx::query(write).bind(sku_id).bind(items - 1).bind(token).execute(&db).await?;
     Ok(if written.rows_affected() == 1 { StatusCode::OK } else { StatusCode::CONFLICT })
+}
+
+#[distributed_lock(key = "stock:lock:<sku_id>", fencing = true, guard = held)]
+async fn buy_without_the_owner(
+    State(db): State<PgPool>,
+    Path((sku_id, _)): Path<(i64, String)>,
+) -> Result<StatusCode, Error> {
+    let token = held.fencing_token().await?.as_i64();
+    let stamp = "INSERT INTO stock (sku_id, items, fence) VALUES ($1, 0, $2) ON CONFLICT (sku_id)
+        DO UPDATE SET fence = $2 WHERE stock.fence <= $2 RETURNING items";
+    let read = sqlx::query_scalar(stamp).bind(sku_id).bind(token).fetch_optional(&db).await?;
+    let items @ 1_i64.. = read.ok_or(Error::Refused(sku_id))? else {
+        return Ok(StatusCode::CONFLICT);
+    };
+    let write = "UPDATE stock SET items = $2 WHERE sku_id = $1 AND fence = $3";
+    let written = sqlx::query(write).bind(sku_id).bind(items - 1).bind(token).execute(&db).await?;
+    if written.rows_affected() == 1 { Ok(StatusCode::OK) } else { Err(Error::Refused(sku_id)) }
 }
 
 #[distributed_lock(key = "stock:lock:<sku_id>")]

@@ -5,6 +5,8 @@
 //! the table on the page. `controls` are the wrong recipes: they show that the faults do harm.
 //! `races` runs both through `testing::race_rounds`, and `shop` buys from the printed program.
 //! `reruns`, `backlog`, `consumer` and `existing_key` each test one recipe that needs no database.
+//! `statements` runs the SQL of the page on fencing, `equal_tokens` interleaves it for two holders,
+//! and `owners` stamps from each kind of call. `two_primaries` has the recipes that `table` lacks.
 //! `traps` has the mistakes that the manual warns of, and `mishaps` has panics, hangs and pauses.
 //! `pasted` compiles the recipes as a user's crate would, and `warnings` does so with the likely
 //! mistakes in `warned/`.
@@ -15,11 +17,13 @@ mod consumer;
 mod controls;
 mod database;
 mod deploying_page;
+mod equal_tokens;
 mod errors_page;
 mod existing_key;
 mod instance;
 mod leader_page;
 mod mishaps;
+mod owners;
 mod pages;
 mod pasted;
 mod races;
@@ -33,6 +37,7 @@ mod table;
 mod transactions;
 mod traps;
 mod trial;
+mod two_primaries;
 mod user_crate;
 mod warnings;
 

@@ -46,6 +46,12 @@ races! {
     control_payment_fails: Payment, "/lock-alone";
 }
 
+/// A race tries no equal tokens, as `testing-in-depth.md` warns.
+#[tokio::test]
+async fn control_without_the_owner_passes() {
+    expect(true, play(Fenced, "/no-owner")).await;
+}
+
 mod printed {
     use sqlx::PgPool;
 
@@ -150,7 +156,8 @@ async fn only_an_upsert_protects_a_row_that_is_new() {
     #[distributed_lock(key = "stock:lock:9", fencing = true, guard = held)]
     async fn restock(db: &PgPool, stamp: &str) -> Result<bool, Error> {
         let token = held.fencing_token().await?.as_i64();
-        let stamped = sqlx::query_scalar(stamp).bind(token).fetch_optional(db).await?;
+        let stamped = sqlx::query_scalar(stamp).bind(token).bind(held.owner());
+        let stamped = stamped.fetch_optional(db).await?;
         let write =
             "INSERT INTO stock (sku_id, items, fence) VALUES (9, $2, $1) ON CONFLICT (sku_id)
             DO UPDATE SET items = $2, fence = $1 WHERE stock.fence <= $1";
@@ -158,11 +165,12 @@ async fn only_an_upsert_protects_a_row_that_is_new() {
         Ok(write.execute(db).await?.rows_affected() == 1)
     }
     let db = test_database().await;
-    let printed = &crate::statements::printed(0)[0];
-    let upsert = printed.replace(":token", "$1").replace(":sku_id", "9");
-    let update = "UPDATE stock SET fence = $1 WHERE sku_id = 9 AND fence <= $1 RETURNING items";
+    let [upsert, update] = [0, 1].map(|block| {
+        let stamp = &crate::statements::printed(block)[0];
+        stamp.replace(":token", "$1").replace(":owner", "$2").replace(":sku_id", "9")
+    });
 
-    for (stamp, is_right) in [(&*upsert, true), (update, false)] {
+    for (stamp, is_right) in [(&*upsert, true), (&*update, false)] {
         let set_up = async || run(&db, "DELETE FROM stock").await;
         let add = async |_| i64::from(restock(&db, stamp).await.unwrap());
         let check = async |a, b| assert_eq!(number(&db, "SELECT items FROM stock").await, a + b);

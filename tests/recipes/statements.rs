@@ -13,7 +13,7 @@ fn postgres_takes_the_write_of_the_last_stamp_only() {
         let rows = postgres_query(&server.url("postgres"), statement);
         rows.first().map(|row| row.get(0).unwrap().to_owned())
     };
-    check(&add_column(), 0, &run, || server.restart());
+    check(&add_column(), printed(0), printed(1), &run, || server.restart());
 }
 
 #[test]
@@ -21,7 +21,7 @@ fn mysql_takes_the_write_of_the_last_stamp_only() {
     let server = MariadbServer::start();
     mysql_query(&server.url("mysql"), "CREATE DATABASE statements");
     let run = |statement: &str| mysql_query(&server.url("statements"), statement).pop()?.remove(0);
-    check(&printed(2).join(";"), 3, &run, || server.restart());
+    check(&printed(2).join(";"), printed(3), Vec::new(), &run, || server.restart());
 }
 
 #[tokio::test]
@@ -40,7 +40,7 @@ async fn adding_the_column_gives_up_behind_an_open_transaction() {
     assert_eq!(outcome.unwrap_err().code(), Some(&SqlState::LOCK_NOT_AVAILABLE));
 }
 
-/// The SQL block that adds the column on PostgreSQL.
+/// The SQL block that adds the columns on PostgreSQL.
 pub(crate) fn add_column() -> String {
     pages::blocks(pages::FENCING, "sql").remove(ADD_COLUMN)
 }
@@ -57,9 +57,14 @@ pub(crate) fn printed(block: usize) -> Vec<String> {
 /// Runs SQL, and returns the first value.
 type Run<'a> = &'a dyn Fn(&str) -> Option<String>;
 
-/// Tries the upsert of the SQL block with this number, and the `UPDATE` of the next block.
-fn check(add_column: &str, block: usize, run: Run<'_>, restart: impl Fn()) {
-    let mut statements = printed(block);
+/// Tries the statements as they are, and then with `if_rows_exist` in place of their upsert.
+fn check(
+    add_column: &str,
+    mut statements: Vec<String>,
+    if_rows_exist: Vec<String>,
+    run: Run<'_>,
+    restart: impl Fn(),
+) {
     run(CREATE_STOCK);
     run("INSERT INTO stock VALUES (8, 100)");
     run(add_column);
@@ -74,7 +79,7 @@ fn check(add_column: &str, block: usize, run: Run<'_>, restart: impl Fn()) {
     play_holders(&statements, run);
 
     run("DELETE FROM stock WHERE sku_id = 7");
-    statements[0] = printed(block + 1).remove(0);
+    statements.splice(..1, if_rows_exist);
     assert_eq!(run(&bind(&statements[0], "1")), None);
     assert_eq!(run("SELECT count(*) FROM stock").unwrap(), "1", "this stamp makes no row");
     run("INSERT INTO stock (sku_id, items, name) VALUES (7, 0, 'coffee')");
@@ -99,6 +104,9 @@ fn play_holders(statements: &[String], run: Run<'_>) {
     assert_eq!(read("30").unwrap(), "1");
     assert_eq!(read("30").unwrap(), "1", "a stamp that changes nothing still reads");
     assert_eq!(read("20"), None, "a holder that was overtaken before its stamp");
+    let as_other = |statement: &String| run_with(&statement.replace(":owner", "'other'"), "30");
+    assert_eq!(statements.iter().find_map(as_other), None, "another owner with the same token");
+    assert_eq!(items(), "1", "and its write is refused too");
     run_with(write, "10");
     assert_eq!(items(), "1", "the earlier holder writes first, and is refused");
     run_with(write, "30");
@@ -106,14 +114,16 @@ fn play_holders(statements: &[String], run: Run<'_>) {
 
     run("UPDATE stock SET items = 1 WHERE sku_id = 7");
     assert_eq!(read("2"), None, "the tokens have gone back");
-    run(&printed(5)[0]);
+    run(&printed(4)[0]);
     run_with(write, "30");
     assert_eq!(read("2").unwrap(), "1", "after the reset only the new tokens count");
     run_with(write, "2");
     assert_eq!(items(), "0");
 }
 
+/// All tokens get one owner, as when a lock is handed over within a process.
 fn bind(statement: &str, token: &str) -> String {
+    let statement = statement.replace(":owner", "'web-1'");
     statement.replace(":token", token).replace(":sku_id", "7").replace(":items", "0")
 }
 

@@ -28,7 +28,8 @@ macro_rules! rows {
                 key_deleted KeyDeleted "key deleted",
                 redis_emptied RedisEmptied "Redis emptied",
                 redis_silent RedisSilent "Redis silent",
-                reply_lost ReplyLost "reply lost"
+                reply_lost ReplyLost "reply lost",
+                two_primaries TwoPrimaries "two primaries"
             }
         }
     )+};
@@ -48,6 +49,7 @@ rows! {
     control_stock_lock: "stock, lock alone", Stock, "/lock-alone", WithoutFinish, &[At(Write)];
     control_stock_finish: "stock, lock and `FinishLayer`", Stock, "/lock-alone", AsPrinted, &[At(Commit)];
     control_stock_no_stamp: "stock, token in the write only", Stock, "/no-stamp", WithoutFinish, &[BothHaveRead];
+    control_stock_no_owner: "stock, stamp without the owner", Fenced, "/no-owner", WithoutFinish, &[BothHaveRead];
     cart: "**cart**", Cart, "", AsPrinted, &[At(Write), BothHaveRead, At(Row), At(Commit)];
     control_cart: "cart, locks and a transaction", Cart, "/lock-alone", WithoutFinish, &[At(Commit)];
     redis_stock: "**stock in Redis**", RedisStock, "", AsPrinted, &[At(Write), BothHaveRead];
@@ -78,7 +80,12 @@ fn check(
 
     let worst = outcomes.iter().max().unwrap();
     let is_finished = layers == AsPrinted && matches!(fault, Fault::HangUp | Fault::Timeout);
-    assert_eq!(worst.is_wrong, !prefix.is_empty() && !is_finished, "{moments:?}: {outcomes:?}");
+    let is_wrong = match (prefix, work) {
+        ("", RedisStock) | ("/no-owner", _) => fault == Fault::TwoPrimaries,
+        ("", _) => false,
+        _ => !is_finished,
+    };
+    assert_eq!(worst.is_wrong, is_wrong, "{moments:?}: {outcomes:?}");
     let cell = if worst.is_wrong { format!("**{}**", worst.text) } else { worst.text.clone() };
     assert_eq!(cell, pages::cell(title, column), "{moments:?}: {outcomes:?}");
 }

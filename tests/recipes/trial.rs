@@ -11,7 +11,7 @@ use testkit::{Data, Proxy, RedisServer, patient};
 
 use crate::database::{Cable, Database, Gate};
 use crate::instance::{Instance, LONG, Layers, Settings, until};
-use crate::redis_data;
+use crate::{redis_data, two_primaries};
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Trial {
@@ -43,6 +43,8 @@ pub(crate) enum Fault {
     RedisEmptied,
     RedisSilent,
     ReplyLost,
+    /// From the start, B has another Redis than A, for its locks and for stock in Redis.
+    TwoPrimaries,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -66,10 +68,16 @@ impl Trial {
         let Self { work, prefix, layers, fault, moment } = self;
         let (database, redis) = (Database::create().await, RedisServer::start());
         let (cable, proxy) = (Cable::lay().await, Proxy::start(redis.address()));
+        let is_split = fault == Fault::TwoPrimaries;
+        let other_redis = is_split.then(|| two_primaries::split_from(&redis));
         let data = (work == Work::RedisStock).then(redis_data::start);
-        let way_to_data =
-            async |name| Some(redis_data::way_to(data.as_ref()?, &database, name).await);
-        let (data_of_a, data_of_b) = (way_to_data("a").await, way_to_data("b").await);
+        let other_data = (work == Work::RedisStock && is_split).then(redis_data::start);
+        let way_to = async |data, name| match data {
+            Some(data) => Some(redis_data::way_to(data, &database, name).await),
+            None => None,
+        };
+        let data_of_a = way_to(data.as_ref(), "a").await;
+        let data_of_b = way_to(other_data.as_ref().or(data.as_ref()), "b").await;
         let lease_ends = matches!(fault, Fault::Killed | Fault::Frozen | Fault::RedisSilent);
         let a = Instance::start(Settings {
             redis: proxy.url(),
@@ -80,7 +88,7 @@ impl Trial {
             timeout: if fault == Fault::Timeout { SHORT } else { LONG },
         });
         let b = Instance::start(Settings {
-            redis: redis.url(),
+            redis: other_redis.as_ref().unwrap_or(&redis).url(),
             database: database.url("b", &Cable::lay().await),
             data: data_of_b.as_ref().map(Proxy::url),
             layers,
@@ -102,7 +110,7 @@ impl Trial {
 
         match fault {
             Fault::HangUp => to_a.abort(),
-            Fault::Timeout => {}
+            Fault::Timeout | Fault::TwoPrimaries => {}
             Fault::Killed => a.process.kill(),
             Fault::Frozen => a.process.pause(),
             Fault::KeyDeleted => assert_eq!(redis.run::<u32>(&["DEL", work.key()]), 1),
@@ -154,7 +162,12 @@ impl Trial {
         assert_eq!(of_a == Some(StatusCode::GATEWAY_TIMEOUT), fault == Fault::Timeout, "{of_a:?}");
         let of_b = to_b.await.unwrap().unwrap();
         let outcome = work.outcome(&database, of_a, &of_b).await;
-        if prefix.is_empty() && work.key().starts_with("stock") {
+        if let (Some(other_redis), Work::Fenced) = (&other_redis, work) {
+            let stamp = database.number("SELECT fence FROM stock WHERE sku_id = 2").await;
+            let tokens = [&redis, other_redis].map(two_primaries::last_token);
+            assert_eq!(tokens, [stamp; 2], "A and B must have had the same token");
+        }
+        if prefix.is_empty() && !outcome.is_wrong && work.key().starts_with("stock") {
             // Both buyers ask again. Whatever they were told, exactly the one who bought learns so.
             let mut retries = Vec::new();
             for (buyer, first) in [(3, of_a), (4, Some(of_b.status))] {

@@ -160,7 +160,7 @@ const NO_FAULT: &str = "This fails even though no lock was lost. Both calls must
     key, and hold it from the read until the commit. `let _ = ..` drops a guard immediately.";
 const UNNOTICED: &str = "A step ends at an `.await` that has to wait. To make the code right:
 - write only if what you read is unchanged (`AND items = $old`), and fail if no row changed;
-- or stamp the row with the fencing token before you read it, or read it with FOR UPDATE;
+- or stamp the row with the fencing token and owner before you read it, or read it with FOR UPDATE;
 - and take the lock first, then the connection, and commit before the lock is released.";
 const STOPPED: &str = "A lost lock stops a locked function at any `.await` that has to wait. Make \
     its writes one statement or one transaction. A transaction of sqlx also needs `on_lost = \

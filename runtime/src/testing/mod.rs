@@ -31,7 +31,8 @@ mod case;
 ///
 /// - In `LossUnnoticed`, the second call is also paused after each of its own steps, while the
 ///   first call continues. The second call gets higher [fencing tokens](crate::guide::fencing) than
-///   the first.
+///   the first. Equal tokens, which two Redis primaries can issue, are not tried, so a pass does not
+///   show that your stamp checks the owner.
 /// - In `BodyStopped`, the first call learns of the loss immediately, or at any later step. Its
 ///   `on_lost` then applies.
 /// - If the running call is blocked, for example by a row lock of the paused call, the pause ends
