@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::panic::{AssertUnwindSafe, resume_unwind};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use futures_util::FutureExt;
 use mysql_async::prelude::Queryable;
@@ -15,7 +16,7 @@ use super::step::{Now, Tables};
 use crate::backend::toolkit::credentials::Credentials;
 use crate::backend::toolkit::lookup::lookup;
 use crate::backend::toolkit::race::first_address;
-use crate::backend::{StoreError, StoreResult};
+use crate::backend::{StoreError, StoreErrorKind, StoreResult};
 
 /// A session that is authenticated and has its settings.
 pub(super) struct NewSession {
@@ -96,36 +97,56 @@ async fn authenticate(config: &MysqlConfig) -> StoreResult<Conn> {
         let user = username.as_deref().or_else(|| config.server.user());
         server = server.user(user).pass(Some(password));
     }
-    turn.end(authenticate_at_any_address(server, config).await)
+    // After `max_connect_errors` handshakes that we break off, the server blocks every program on
+    // this host. So pause if we would do it again, as for a certificate. The server's own refusals
+    // do not count. Relaxed: only this task uses the flag.
+    let has_refused_server = AtomicBool::new(false);
+    let on_error = |error: Error| {
+        let explained = explain(&error, config);
+        if explained.kind == StoreErrorKind::Permanent && !matches!(error, Error::Server(_)) {
+            has_refused_server.store(true, Relaxed);
+        }
+        explained
+    };
+    match authenticate_at_any_address(server, config, &on_error).await {
+        Err(error) if has_refused_server.load(Relaxed) => Err(turn.back_off(error)),
+        outcome => turn.end(outcome),
+    }
 }
 
 /// The driver would wait at a silent address until the time is up.
 async fn authenticate_at_any_address(
     server: OptsBuilder,
     config: &MysqlConfig,
+    on_error: &(impl Fn(Error) -> StoreError + Sync),
 ) -> StoreResult<Conn> {
     if config.server.socket().is_some() {
-        return authenticate_at(server.into(), config).await;
+        return authenticate_at(server.into(), config, on_error).await;
     }
     let (host, port) = (config.server.ip_or_hostname(), config.server.tcp_port());
     let addresses = lookup(host, port, config.settings.connect_timeout).await;
     let addresses = addresses.map_err(|error| explain(&error.into(), config))?;
     let at = |it: &SocketAddr| {
-        authenticate_at(server.clone().resolved_ips(Some([it.ip()])).into(), config)
+        authenticate_at(server.clone().resolved_ips(Some([it.ip()])).into(), config, on_error)
     };
     first_address(addresses.iter().map(at).collect(), config.settings.connect_timeout).await
 }
 
-async fn authenticate_at(server: Opts, config: &MysqlConfig) -> StoreResult<Conn> {
+#[cfg_attr(not(feature = "rustls"), allow(unused_variables))]
+async fn authenticate_at(
+    server: Opts,
+    config: &MysqlConfig,
+    on_error: &(impl Fn(Error) -> StoreError + Sync),
+) -> StoreResult<Conn> {
     #[cfg(feature = "rustls")]
     if let Some(encryption) = &config.encryption {
         match connect(encryption.applied_to(&server).await?).await {
             Err(Error::Driver(DriverError::NoClientSslFlagFromServer))
                 if encryption.is_optional => {}
-            outcome => return outcome.map_err(|error| explain(&error, config)),
+            outcome => return outcome.map_err(on_error),
         }
     }
-    connect(server).await.map_err(|error| explain(&error, config))
+    connect(server).await.map_err(on_error)
 }
 
 /// `Conn::new`, which panics if the user authenticates by a plugin that the driver is built without.

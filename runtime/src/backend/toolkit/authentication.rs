@@ -97,6 +97,7 @@ impl Authenticator {
     /// Notes that a session was denied a privilege, and returns whether to replace it. A database
     /// keeps the sessions of a dropped user open, and the closure may have another user by now.
     /// If new sessions are denied too, they are replaced only as often as a refused login is retried.
+    #[cfg_attr(not(any(feature = "mysql", feature = "postgres")), allow(dead_code))]
     pub(crate) fn should_reconnect(&self, opened_at: Instant) -> bool {
         let (mut denials, now) = (self.denials.lock(), Instant::now());
         let run = denials.filter(|(_, latest)| now - *latest < LONGEST_PAUSE);
@@ -129,15 +130,20 @@ impl fmt::Debug for Authenticator {
 
 impl Turn {
     /// Notes the `outcome` of the authentication, and returns it as callers should see it.
-    pub(crate) fn end<T>(mut self, outcome: StoreResult<T>) -> StoreResult<T> {
-        let mut error = match outcome {
-            Err(error) if error.is_about_login => error,
-            Err(error) => return Err(error),
+    pub(crate) fn end<T>(self, outcome: StoreResult<T>) -> StoreResult<T> {
+        match outcome {
+            Err(error) if error.is_about_login => Err(self.back_off(error)),
+            Err(error) => Err(error),
             Ok(output) => {
                 self.authenticator.refusals.lock().remove(&self.server);
-                return Ok(output);
+                Ok(output)
             }
-        };
+        }
+    }
+
+    /// Pauses after an `error` that the server counts against this client. Returns the error as
+    /// callers should see it.
+    pub(crate) fn back_off(mut self, mut error: StoreError) -> StoreError {
         self.authenticator.asking.forget();
         let (mut refusals, now) = (self.authenticator.refusals.lock(), Instant::now());
         let refusal = refusals.entry(self.server.clone()).or_insert_with(|| Denials {
@@ -152,7 +158,7 @@ impl Turn {
             refusal.paused += pause_after(refusal.paused);
         }
         let mut source = "";
-        if self.authenticator.has_closure() {
+        if error.is_about_login && self.authenticator.has_closure() {
             source = "; the `credentials` closure supplied the rejected credentials";
             if refusal.paused < CLOSURE_CATCHES_UP_WITHIN {
                 error.kind = StoreErrorKind::Unavailable;
@@ -162,7 +168,7 @@ impl Turn {
             format!("{error}{source} (authentication backs off for up to {LONGEST_PAUSE:?})");
         error.message = text.into();
         refusal.error = error.clone();
-        Err(error)
+        error
     }
 }
 

@@ -10,6 +10,7 @@ use testkit::{mysql_url, patient, unique_key};
 
 use crate::access::accounts::{as_app, shop};
 
+mod handshakes;
 mod proxies;
 mod roles;
 mod rows;

@@ -16,8 +16,8 @@ use crate::common::{LONG, LockText};
 /// A server for `localhost` that refuses connections without TLS, but on its socket.
 pub(crate) struct TlsServer {
     server: MariadbServer,
-    port: u16,
-    authority: Authority,
+    pub(super) port: u16,
+    pub(super) authority: Authority,
     files: TempDir,
 }
 
