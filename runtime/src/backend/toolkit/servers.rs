@@ -88,7 +88,8 @@ impl Servers {
         limit: Duration,
         attempt: impl Fn(Server) -> F,
     ) -> StoreResult<T> {
-        self.first_host(first, limit, |host| self.first_address_of(host, limit, &attempt)).await
+        let attempt = |host| self.first_address_of(host, None, limit, &attempt);
+        self.first_host(first, limit, attempt).await
     }
 
     /// Makes an `attempt` at each host, beginning with the one at `first`, and returns the first
@@ -106,14 +107,20 @@ impl Servers {
     }
 
     /// Looks up `host`, makes an `attempt` at each of its addresses, and returns the first success.
+    /// It begins after the address of the `previous` server, which is therefore tried last.
     pub(crate) async fn first_address_of<T, F: Future<Output = StoreResult<T>>>(
         &self,
         host: &Host,
+        previous: Option<&Server>,
         limit: Duration,
         attempt: impl Fn(Server) -> F,
     ) -> StoreResult<T> {
         let addresses = lookup(&host.name, host.port, limit).await;
-        let addresses = addresses.map_err(|error| unreachable(self.store, host, &error))?;
+        let mut addresses = addresses.map_err(|error| unreachable(self.store, host, &error))?;
+        let previous = previous.map(|server| server.address);
+        if let Some(at) = addresses.iter().position(|it| Some(*it) == previous) {
+            addresses.rotate_left(at + 1);
+        }
         let servers = addresses.into_iter().map(|address| Server { host: host.clone(), address });
         first_address(servers.map(attempt).collect(), limit).await
     }

@@ -13,6 +13,9 @@ use tokio::task::block_in_place;
 
 use crate::common::{LONG, LockText, ms};
 
+#[cfg(feature = "zookeeper")]
+mod zookeeper;
+
 /// The body of a child process, not a test.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn child() {
@@ -41,6 +44,11 @@ async fn is_reached_by_its_name(store: &str) {
     let url = server.url_by(&[proxy.address()]);
     patient(&url).build().unwrap().migrate().await.unwrap();
     let _silent = TcpListener::bind(("127.0.0.2", proxy.address().port())).unwrap();
+    run_with_resolver("access::names::child", &url);
+}
+
+/// Runs `test` in a child process that has the resolver, and finds `url` in its environment.
+fn run_with_resolver(test: &str, url: &str) {
     let folder = server_folder();
     let (source, library) = (folder.path().join("resolver.c"), folder.path().join("resolver.so"));
     fs::write(&source, include_str!("resolver.c")).unwrap();
@@ -49,7 +57,7 @@ async fn is_reached_by_its_name(store: &str) {
     assert!(block_in_place(|| compile.status()).expect("a C compiler").success());
 
     let mut child = Command::new(env::current_exe().unwrap());
-    child.args(["--exact", "access::names::child"]).env(URL, url).env("LD_PRELOAD", library);
+    child.args(["--exact", test]).env(URL, url).env("LD_PRELOAD", library);
     let output = block_in_place(|| child.output()).unwrap();
 
     // Indented, so that the summary of the run does not count these lines.
