@@ -6,7 +6,6 @@
 
 #[cfg(all(feature = "postgres", feature = "rustls"))]
 mod any_host;
-#[allow(dead_code, reason = "for the stores that have accounts")]
 pub(crate) mod authentication;
 #[cfg(any(feature = "postgres", feature = "redis"))]
 pub(super) mod batch;

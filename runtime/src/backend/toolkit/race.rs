@@ -1,7 +1,5 @@
 //! Reaches the first of several servers or addresses that answers.
 
-#![allow(dead_code, reason = "each store needs other parts, and all stores are optional")]
-
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -47,6 +45,7 @@ pub(crate) async fn first_address<T>(
 
 /// A [`race`] of the nodes of a cluster, each of which has users of its own. A refusal is permanent
 /// only if all nodes refuse, or if it is of the login.
+#[cfg_attr(not(feature = "cluster"), allow(dead_code))]
 pub(crate) async fn first_node<T>(
     attempts: Vec<impl Future<Output = StoreResult<T>>>,
     limit: Duration,

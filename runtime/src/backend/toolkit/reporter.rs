@@ -1,7 +1,5 @@
 //! How a channel reaches the [`Events`] of its client.
 
-#![allow(dead_code, reason = "each store needs other parts, and all stores are optional")]
-
 use std::fmt;
 use std::sync::{Arc, OnceLock, Weak};
 
@@ -15,6 +13,7 @@ pub(crate) struct Reporter {
 }
 
 impl Reporter {
+    #[cfg_attr(not(any(feature = "mysql", feature = "postgres")), allow(dead_code))]
     pub(crate) fn to(events: Weak<dyn Events>) -> Self {
         Self { events: Arc::new(events.into()), forget: None }
     }

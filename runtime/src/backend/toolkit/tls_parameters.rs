@@ -3,7 +3,10 @@
 //! Each store reads the names and the values that its other clients have, since these contradict
 //! each other: a lone `sslcert` is the authority on MySQL, and a mistake on PostgreSQL.
 
-#![allow(dead_code, reason = "each store needs other parts, and all stores are optional")]
+#![cfg_attr(
+    not(all(any(feature = "mysql", feature = "postgres"), feature = "rustls")),
+    allow(dead_code, reason = "some parts are only for TLS on these stores")
+)]
 
 use std::fs;
 use std::sync::Arc;

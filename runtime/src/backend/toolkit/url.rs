@@ -4,7 +4,10 @@
 //! host, a path or a parameter. So no message quotes the URL's text. Messages name parts through
 //! [`StoreUrl::quote`] and `Display`, which leave out whatever may be a secret.
 
-#![allow(dead_code, reason = "each store needs other parts, and all stores are optional")]
+#![cfg_attr(
+    not(all(feature = "file", feature = "postgres", target_os = "linux")),
+    allow(dead_code, reason = "some parts are only for these stores")
+)]
 
 use std::fmt;
 use std::net::Ipv6Addr;
