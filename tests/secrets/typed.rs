@@ -91,6 +91,15 @@ fn what_precedes_the_scheme_is_named() {
     }
 }
 
+#[test]
+fn bare_path_is_refused_with_the_urls_for_a_socket_and_a_folder() {
+    for path in ["/run/PW.sock", " /run/redis.sock?password=a:PW", "./PW.sock", "~/PW"] {
+        let error = LockClient::builder().url(path).build().unwrap_err().to_string();
+        assert!(error.contains("unix:///") && error.contains("file:///"), "{path}: {error}");
+        assert!(!error.contains("PW"), "{error}");
+    }
+}
+
 const NO_DURATION: &str = "connect_timeout is not a duration such as 5s";
 
 #[test]

@@ -328,6 +328,10 @@ fn not_a_url(text: &str) -> LockError {
             "it begins with a byte order mark or another invisible character: remove that, or save \
              its file as UTF-8 without the mark"
         }
+        Some('/' | '.' | '~') => {
+            "it looks like a path: write unix:///path/to/redis.sock for a socket of Redis, or \
+             file:///folder/for/locks for locks in files"
+        }
         _ => SCHEMES,
     };
     LockError::config(format!("url, the address of the store, is not a URL: {advice}"))
