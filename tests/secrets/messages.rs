@@ -95,6 +95,16 @@ fn parameter_is_named_only_if_it_has_the_form_of_one() {
     }
 }
 
+/// The password may be `a&b=2&c=3`, with its `&` not encoded.
+#[test]
+fn no_parameter_after_a_password_is_named() {
+    let url = "redis://db/?before=1&password=a&b=2&c=3";
+
+    let locks = LockClient::builder().url(url).build().unwrap();
+
+    assert_eq!(locks.__ignored_parameters(), ["***", "before"]);
+}
+
 #[test]
 fn key_without_line_breaks_is_explained() {
     let Identity { certificate, key, .. } = Identity::new();

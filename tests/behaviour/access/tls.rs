@@ -8,7 +8,7 @@ use distlock::settings::LockClientBuilder;
 use distlock::{LockClient, LockErrorKind};
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa,
-    KeyPair, SigningKey,
+    KeyPair, SigningKey, date_time_ymd,
 };
 use tempfile::TempDir;
 use testkit::{RedisServer, eventually, free_port, patient, server_folder, unique_key};
@@ -44,7 +44,18 @@ impl Authority {
     /// A certificate for these names and addresses.
     pub(crate) fn issue(&self, names: &[&str]) -> Identity {
         let names: Vec<_> = names.iter().map(ToString::to_string).collect();
-        let mut params = CertificateParams::new(names).unwrap();
+        self.sign(CertificateParams::new(names).unwrap())
+    }
+
+    /// A certificate for 127.0.0.1 that is valid only in `year`.
+    fn issue_for_year(&self, year: i32) -> Identity {
+        let mut params = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
+        params.not_before = date_time_ymd(year, 1, 1);
+        params.not_after = date_time_ymd(year, 12, 31);
+        self.sign(params)
+    }
+
+    fn sign(&self, mut params: CertificateParams) -> Identity {
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         let key = KeyPair::generate().unwrap();
@@ -181,6 +192,19 @@ async fn lock_passes_on_over_tls_with_a_private_authority() {
     let mut kill = redis::cmd("CLIENT");
     kill.arg("KILL").arg("TYPE").arg("normal").exec_async(&mut administrator).await.unwrap();
     first.on(&key).acquire().await.unwrap().release().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn certificate_that_has_expired_or_is_not_valid_yet_is_refused() {
+    let authority = Authority::new("ours");
+    for year in [2001, 3001] {
+        let server = TlsServer::start(&authority, &authority.issue_for_year(year), "no");
+
+        let error = refused(trusting(&server.url(), &authority)).await;
+
+        assert!(error.contains("has expired or is not valid yet"), "{year}: {error}");
+        assert!(error.contains("renew it, or check this machine's clock"), "{year}: {error}");
+    }
 }
 
 /// `pem` as some editors on Windows save it.
