@@ -16,6 +16,7 @@ mod mysql;
 mod permissions;
 mod postgres;
 mod redis;
+mod standbys;
 mod tokens;
 
 pub(crate) async fn examine(

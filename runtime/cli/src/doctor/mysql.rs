@@ -37,6 +37,7 @@ async fn check_server(url: &str) -> Result<Vec<Finding>, String> {
     }
     findings.extend([server.durability(), server.replicas()]);
     findings.extend([server.binlog(), server.packets(), server.primaries()].into_iter().flatten());
+    findings.extend(server.blocked_hosts());
     findings.extend(transactions.iter().filter_map(|row| row.first()).map(|session| {
         let text = format!(
             "session {session} has kept rows locked for over a minute: if any are in distlock's \
@@ -181,6 +182,20 @@ impl Settings {
                  use that much memory for a statement",
             )
         })
+    }
+
+    fn blocked_hosts(&self) -> Option<Finding> {
+        let limit: u64 = self.get("max_connect_errors").parse().ok()?;
+        let text = format!(
+            "after {limit} interrupted handshakes in a row, as during a stall, the server blocks \
+             every program on the client's host"
+        );
+        let advice = "accept that risk, or configure max_connect_errors = 4294967295, with which \
+                      the server no longer blocks any host for interrupted handshakes";
+        // The server counts them in its cache of host names.
+        let is_counting = self.is_on("host_cache_size") && !self.is_on("skip_name_resolve");
+        (is_counting && limit < u64::from(u32::MAX))
+            .then(|| Finding::note("hosts", text).server_setting(advice))
     }
 
     fn primaries(&self) -> Option<Finding> {

@@ -8,6 +8,7 @@ use tokio::time::timeout;
 
 use super::finding::Finding;
 use super::redis::{UPGRADE, compare_clocks};
+use super::standbys;
 use crate::text::time;
 
 /// A host of the URL that has answered.
@@ -105,7 +106,7 @@ async fn check_server(Host { server, role, .. }: &Host) -> Vec<Finding> {
         findings.push(Finding::note("encryption", text).remedy(remedy));
     }
     if *role != Role::Standby {
-        findings.push(replicas(server).await);
+        findings.push(standbys::check(server).await);
         findings.extend(settings(server).await);
         findings.push(old_transaction(server).await);
     }
@@ -153,27 +154,6 @@ async fn permissions(server: &Server) -> Vec<Finding> {
         findings.push(finding.remedy("distlock migrate, as their owner"));
     }
     findings
-}
-
-async fn replicas(server: &Server) -> Finding {
-    let waits = holds(server, "current_setting('synchronous_standby_names') <> ''").await;
-    let standbys = server.ask(STANDBYS).await;
-    match standbys {
-        Some(standbys) if waits => Finding::right("replicas", format!("standbys: {standbys}")),
-        Some(standbys) => Finding::note(
-            "replicas",
-            format!("standbys: {standbys}; none is synchronous, so a failover can forget locks"),
-        ),
-        None if waits => {
-            Finding::wrong("replicas", "commits wait for a standby, and none is connected")
-                .server_setting(
-                    "bring the standby back. Clearing synchronous_standby_names also ends the \
-                     wait, but a failover can then lose locks and every application's latest \
-                     commits",
-                )
-        }
-        None => Finding::note("replicas", "no standby is connected"),
-    }
 }
 
 async fn settings(server: &Server) -> Vec<Finding> {
@@ -286,12 +266,6 @@ fn silence(name: &str) -> String {
 
 const ROLE: &str = "SELECT CASE WHEN pg_is_in_recovery() THEN 'standby' \
                     ELSE current_setting('default_transaction_read_only') END";
-
-/// Lists the standbys. Their state and lag are omitted if the user may not see them.
-const STANDBYS: &str = "SELECT string_agg(coalesce(nullif(application_name, ''), 'unnamed') || \
-    coalesce(' (' || sync_state || \
-    coalesce(', ' || round(extract(epoch FROM replay_lag)::numeric, 1) || ' s behind', '') || ')', ''), \
-    ', ') FROM pg_stat_replication";
 
 const URL_LOWERS_COMMITS: &str = "EXISTS (SELECT FROM pg_settings \
     WHERE name = 'synchronous_commit' AND source = 'client' AND setting IN ('off', 'local'))";

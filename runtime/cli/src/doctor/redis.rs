@@ -25,7 +25,20 @@ pub(super) async fn check(url: &str) -> Vec<Finding> {
         findings.extend(check_server(server, &scheme).await);
         findings.push(rehearsal(server).await);
     }
+    findings.extend(partitions(&scheme));
     findings
+}
+
+/// Only a note, since the URL does not show whether the services wait for replicas.
+fn partitions(scheme: &str) -> Option<Finding> {
+    let text = "a primary that is cut off by a network partition can go on granting and renewing \
+                locks beside its successor, so a lock can have two holders";
+    let advice = "accept that risk, or set min_replicas in every service, and --min-replicas for \
+                  distlock run, to the number of replicas that each primary has. No lock is then \
+                  granted or renewed while one of them is down. See \"Network partitions\" in the \
+                  manual's page on outages";
+    (scheme.ends_with("-sentinel") || scheme.ends_with("-cluster"))
+        .then(|| Finding::note("partitions", text).remedy(advice))
 }
 
 async fn rehearsal(server: &ExaminedServer) -> Finding {

@@ -293,7 +293,9 @@ fn primaries_of_a_cluster_are_looked_at() {
         .arg(Vec::from_iter(0..16_384))
         .exec(&mut connection)
         .unwrap();
-    assert_evicts(&examine(&Place::shared(), &format!("redis-cluster://{}", node.address())).0, 1);
+    let url = format!("redis-cluster://{}", node.address());
+    assert_evicts(&examine(&Place::shared(), &url).0, 1);
+    assert!(remedy(&findings(&url), "note partitions").contains("--min-replicas"));
 }
 
 #[cfg(feature = "sentinel")]
@@ -308,6 +310,19 @@ fn master_that_sentinels_name_is_looked_at() {
     });
     setup.run_at::<()>(&setup.servers()[0], &["CONFIG", "SET", "maxmemory-policy", "allkeys-lru"]);
     assert_evicts(&examine(&Place::shared(), &setup.url()).0, 1);
+}
+
+#[cfg(feature = "sentinel")]
+#[test]
+fn risk_of_a_partition_is_only_a_note_under_sentinel() {
+    let (place, setup) = (Place::shared(), testkit::SentinelSetup::start());
+    for url in [setup.url(), format!("redisson+{}", setup.url())] {
+        // `examine` asserts that notes leave the exit code alone.
+        let (said, _) = examine(&place, &url);
+        assert_eq!(said.matches("note   partitions").count(), 1, "{said}");
+    }
+    let (said, _) = examine(&place, &place.server.url());
+    assert!(!said.contains("partitions"), "{said}");
 }
 
 #[cfg(feature = "tls")]

@@ -85,3 +85,17 @@ async fn old_transaction_in_mysql_may_be_unrelated_to_locks() {
     let advice = remedy(&findings, "note transactions");
     assert!(advice.contains("unrelated to locks") && !advice.contains("KILL"), "{advice}");
 }
+
+#[test]
+fn mysql_that_can_block_a_host_gets_a_note() {
+    let advised = "max_connect_errors = 4294967295";
+    let findings = examine(&MariadbServer::start().url("mysql"));
+    assert!(remedy(&findings, "note hosts: after 100 ").contains(advised), "{findings:#?}");
+
+    for setting in [&*advised.replace(' ', ""), "skip_name_resolve"] {
+        let server = MariadbServer::start_with(None, &[&format!("--{setting}")]);
+        let findings = examine(&server.url("mysql"));
+        remedy(&findings, "ok version");
+        assert!(!findings.iter().any(|(it, _)| it.starts_with("note hosts")), "{findings:#?}");
+    }
+}

@@ -3,7 +3,7 @@
 use distlock::__private::PostgresProbe;
 use testkit::{PostgresServer, postgres_query as query};
 
-use crate::kit::{Place, findings, output, remedy, run_printed_commands, text};
+use crate::kit::{Place, findings, output, remedy, run_printed_commands, text, until};
 
 /// What `doctor` says, with each run of spaces and line ends as one space.
 fn examine(url: &str) -> String {
@@ -222,4 +222,40 @@ fn roles_of_the_hosts_of_postgres_are_reported() {
     // So that the check of locks does not wait for the standby.
     let said = examine(&format!("{url}?options=-c%20synchronous_commit%3Dlocal"));
     assert_says(&said, &["WRONG replicas commits wait for a standby"]);
+}
+
+#[test]
+fn missing_synchronous_standby_of_postgres_is_reported_beside_another_standby() {
+    let primary = PostgresServer::start();
+    let url = migrated(&primary, "shop");
+    query(&url, "CREATE ROLE app LOGIN; GRANT USAGE ON SCHEMA distlock TO app");
+    query(&url, "CREATE ROLE monitor LOGIN IN ROLE app, pg_read_all_stats");
+    let _standby = primary.start_standby();
+    // So that the check of locks does not wait for a standby.
+    let local = format!("{url}?options=-c%20synchronous_commit%3Dlocal");
+    let (right, wrong) = ("ok replicas", "WRONG replicas commits wait for");
+    let hidden = "note replicas standbys: standby; their state is hidden";
+    for (names, state, to_monitor, to_app) in [
+        ("standby", "sync", right, hidden),
+        ("missing", "async", wrong, hidden),
+        ("ANY 1 (missing, standby)", "quorum", right, hidden),
+        ("FIRST 2 (missing, standby)", "sync", wrong, wrong),
+        ("any 2(missing, standby)", "quorum", wrong, wrong),
+        ("2 (missing, standby)", "sync", wrong, wrong),
+        // Here the number is a standby's name.
+        ("2, standby", "sync", right, hidden),
+    ] {
+        query(&url, &format!("ALTER SYSTEM SET synchronous_standby_names = '{names}'"));
+        query(&url, "SELECT pg_reload_conf()");
+        let applied = format!(
+            "SELECT FROM pg_stat_replication WHERE sync_state = '{state}' \
+             AND current_setting('synchronous_standby_names') = '{names}'"
+        );
+        until("the setting applies", || !query(&url, &applied).is_empty());
+
+        for (user, expected) in [("monitor@", to_monitor), ("app@", to_app)] {
+            let said = examine(&local.replace("postgres@", user));
+            assert!(said.contains(expected), "{names}, as {user}: {said}");
+        }
+    }
 }
