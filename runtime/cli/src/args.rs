@@ -91,6 +91,14 @@ pub(crate) struct RunArguments {
     #[arg(long, value_name = "TIME", value_parser = duration::parse)]
     pub(crate) min_hold: Option<Duration>,
 
+    /// On Redis, hold the lock only while N replicas acknowledge it
+    ///
+    /// So that no failover or network partition lets two machines run the command, give the number
+    /// of replicas that the primary has. While fewer answer, the command does not start, and a
+    /// running command is stopped. A nested run of the same key keeps the enclosing run's setting.
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    pub(crate) min_replicas: u32,
+
     /// Exit with CODE instead of 124 if the lock was not obtained
     #[arg(short = 'E', long, value_name = "CODE", default_value_t = exit::BUSY)]
     pub(crate) conflict_exit_code: u8,

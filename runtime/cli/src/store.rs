@@ -37,11 +37,11 @@ pub(crate) fn warn_of_mistakes(arguments: &StoreArguments, connected: Option<&Lo
 }
 
 /// The text of an error from building or connecting a client. A parameter can ask for TLS too, which
-/// only the library finds out, and the library names features that the command does not have.
+/// only the library finds out, and the command has other names for features and settings.
 pub(crate) fn explain(error: &LockError) -> String {
     let feature = "the feature \"tls\", which this distlock was built without: install it with \
                    --features tls";
-    error.to_string().replace(TLS_FEATURES, feature)
+    error.to_string().replace(TLS_FEATURES, feature).replace("min_replicas", "--min-replicas")
 }
 
 /// Rejects a URL that needs features missing from this build, and names them.

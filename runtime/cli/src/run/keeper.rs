@@ -115,8 +115,8 @@ impl Keeper<'_> {
             say(error);
             Outcome::Failed
         })?;
-        let connecting =
-            builder.instance(instance).wait(patience.for_store()).__renew_often().connect();
+        let builder = builder.instance(instance).min_replicas(self.options.min_replicas);
+        let connecting = builder.wait(patience.for_store()).__renew_often().connect();
         let connecting =
             with_notice_if_slow(connecting, async || say("waiting for the store to answer"));
         tokio::select! {

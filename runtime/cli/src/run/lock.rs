@@ -150,6 +150,14 @@ async fn acquire(
     patience: Patience,
 ) -> Result<LockGuard, LockError> {
     let mut wait = patience.for_lock();
+    if wait.is_none() && options.min_replicas > 0 {
+        // Connecting does not count the replicas. With too high a number, an unlimited wait would
+        // retry in silence for ever, and cron would pile up jobs.
+        let tried = patience.repeat(async || request(locks, options).try_acquire().await).await;
+        if let Some(guard) = tried? {
+            return Ok(guard);
+        }
+    }
     loop {
         let acquiring = request(locks, options).wait(wait.unwrap_or(A_YEAR)).acquire();
         let acquired =

@@ -12,6 +12,7 @@ mod kit;
 mod look;
 mod outages;
 mod released;
+mod replicas;
 mod run;
 mod secrets;
 mod stores;
