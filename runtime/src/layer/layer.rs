@@ -368,7 +368,7 @@ impl LockLayer {
     ///
     /// If an upload breaks off, the layer still takes the lock, and passes the body's error on. Such
     /// a request uses up `min_hold`, even if an extractor rejects it and the handler never runs. To
-    /// avoid that, set `min_hold` with the attribute on the handler, which runs after the extractors.
+    /// avoid that, lock the handler with the attribute instead, which runs after the extractors.
     ///
     /// **Call it last**, as in `.wait(..).buffered()`: the result has only the setters for the body.
     pub fn buffered(self) -> BufferedLockLayer {

@@ -192,6 +192,8 @@ impl HeldLock {
     /// [`fencing`](crate::settings::LockOptions::fencing). With several keys, it is the token of
     /// [`key`](Self::key); [`fencing_token_of`](Self::fencing_token_of) gives that of each.
     ///
+    /// [Stamp your rows](crate::guide::fencing) with both the token and the [`owner`](Self::owner).
+    ///
     /// # Cancel safety
     ///
     /// Cancel safe: at worst a number is skipped.
@@ -226,7 +228,8 @@ impl HeldLock {
     /// let keys = [LockKey::literal("stock:lock:7"), LockKey::literal("stock:lock:8")];
     /// let guard = locks.lock_all(keys.clone()).acquire().await?;
     /// for key in &keys {
-    ///     println!("the row of {key} gets the token {}", guard.fencing_token_of(key).await?);
+    ///     let token = guard.fencing_token_of(key).await?;
+    ///     println!("the row of {key} gets the token {token} and the owner {}", guard.owner());
     /// }
     /// # guard.release().await
     /// # }
@@ -241,7 +244,11 @@ impl HeldLock {
         self.first().lease().key()
     }
 
-    /// The owner string, `<instance>/<uuid>`: the value stored under the key.
+    /// The owner string, `<instance>/<uuid>`: the value stored under the key. With several keys, it
+    /// is the owner of [`key`](Self::key).
+    ///
+    /// Store it beside the [fencing token](crate::guide::fencing), because two primaries can issue the
+    /// same token. It does not replace the token: a waiter in the same process can inherit the owner.
     #[must_use]
     pub fn owner(&self) -> &str {
         &self.first().lease().lock().owner
