@@ -85,8 +85,9 @@ async fn misspelt() -> Result<String, LockError> {
     Ok(held.key().to_owned())
 }
 
-/// The first step of correcting a deployed key, as in `keys.md`.
-#[distributed_lock(keys = [LockKey::literal("stock:{sku_id}"), "stock:<sku_id>"], wait = "0s")]
+/// The first step of correcting a deployed key, as in `warnings.md`. The lower attribute locks first.
+#[distributed_lock(key = "stock:<sku_id>", wait = "0s")]
+#[distributed_lock(key = LockKey::literal("stock:{sku_id}"), wait = "0s")]
 async fn under_both(sku_id: u64) -> Done {
     Ok(())
 }
