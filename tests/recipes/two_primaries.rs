@@ -49,21 +49,26 @@ async fn rebuilds_overlap() {
     assert_both_sides_meet(async |locks, _, meeting| rebuild(locks, meeting).await.unwrap()).await;
 }
 
-#[tokio::test]
-async fn consumer_gets_one_message_on_both_sides() {
-    assert_both_sides_meet(async |locks, server, meeting| {
-        server.run::<()>(&["XADD", "events", "1-1", "account", "7"]);
-        let redis = redis_connection(Some(server.url())).await.unwrap();
-        let done = Notify::new();
-        let work = |_, _| async {
-            meeting.attend().await;
-            done.notify_one();
-            Ok(())
-        };
-        let consumer = |closing| consume(locks, redis, LONG, work, closing);
-        locks.serve(done.notified(), LONG, consumer).await.unwrap();
-    })
-    .await;
+/// `tests/run` skips modules of this name on Redis 6, which the recipe does not support.
+mod consumer {
+    use super::*;
+
+    #[tokio::test]
+    async fn gets_one_message_on_both_sides() {
+        assert_both_sides_meet(async |locks, server, meeting| {
+            server.run::<()>(&["XADD", "events", "1-1", "account", "7"]);
+            let redis = redis_connection(Some(server.url())).await.unwrap();
+            let done = Notify::new();
+            let work = |_, _| async {
+                meeting.attend().await;
+                done.notify_one();
+                Ok(())
+            };
+            let consumer = |closing| consume(locks, redis, LONG, work, closing);
+            locks.serve(done.notified(), LONG, consumer).await.unwrap();
+        })
+        .await;
+    }
 }
 
 /// Runs `side` on each of two primaries. Both must be inside [`Meeting::attend`] concurrently.
