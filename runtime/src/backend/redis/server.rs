@@ -107,7 +107,9 @@ impl Server {
             #[cfg(feature = "rustls")]
             encryption: config.encryption.clone(),
             address: None,
-            last_reply: None,
+            connection: None,
+            tcp_connected: Arc::default(),
+            abandoned: Arc::default(),
             connect_timeout: config.settings.connect_timeout,
         });
         #[cfg(feature = "sentinel")]

@@ -6,9 +6,9 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use redis::io::tcp::socket2::TcpKeepalive;
 use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo, RedisConnectionInfo};
 
+use crate::backend::toolkit::keepalive::probe_every;
 use crate::backend::toolkit::tls_parameters::{TLS_FEATURES, is_about_tls};
 use crate::backend::toolkit::url::{Host, StoreUrl};
 
@@ -185,7 +185,7 @@ pub(super) fn address(Host { name: host, port }: Host, has_tls: bool) -> Connect
 /// How to reach `address`, with the library's settings for the socket.
 pub(super) fn info(address: ConnectionAddr, settings: RedisConnectionInfo) -> ConnectionInfo {
     let info = address.into_connection_info().expect("an address needs no parsing");
-    let keepalive = TcpKeepalive::new().with_time(KEEPALIVE);
+    let keepalive = probe_every(KEEPALIVE);
     let tcp = info.tcp_settings().clone().set_nodelay(true).set_keepalive(keepalive);
     info.set_redis_settings(settings).set_tcp_settings(tcp)
 }

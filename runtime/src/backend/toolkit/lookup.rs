@@ -1,4 +1,7 @@
 //! Looks up the addresses of a host.
+//!
+//! If a lookup fails, do not fall back to the address of an earlier connection. A failover may have
+//! moved the name since then, and the former primary would grant locks that the new one grants too.
 
 use std::collections::BTreeMap;
 use std::io;

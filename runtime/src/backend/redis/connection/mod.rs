@@ -34,6 +34,7 @@ use crate::backend::{BoxFuture, StoreError, StoreResult};
 use crate::util::clock::{Clock, Timestamp};
 use crate::util::mutex::Mutex;
 
+mod abandoned;
 mod demotion;
 pub(crate) mod dial;
 pub(crate) mod failure;
@@ -219,7 +220,7 @@ impl Connection {
         let in_flight = &self.state.in_flight;
         let is_dead = in_flight.silent_for() >= in_flight.limit();
         if is_dead || in_flight.is_silent() {
-            self.state.close("redis stopped answering on this connection");
+            self.state.close_as_silent("redis stopped answering on this connection");
         }
         if is_dead {
             in_flight.expire(Timestamp::NEVER);

@@ -1,7 +1,6 @@
 //! Opening a connection: finding the primary, authenticating, the introduction, subscribing.
 
 use std::future::ready;
-use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -40,6 +39,7 @@ pub(crate) async fn open(
     let mut known = None;
     // When a replica was first reached, and the error for that.
     let replica = &OnceLock::new();
+    let tcp_connected = &Arc::new(OnceLock::new());
     let opening = async {
         loop {
             let found = server.find().await?;
@@ -50,7 +50,10 @@ pub(crate) async fn open(
             let addresses = addresses.map_err(|error| explain(&error, server, found))?;
             let at = |address| async move {
                 let order = replica.get().map_or(Order::Concurrent, |_| Order::Sequential);
-                let opened = attempt(server, found, handler, channels, address, order).await?;
+                let mut dialer = server.dialer.clone();
+                dialer.sockets.address = address;
+                dialer.sockets.tcp_connected = Arc::clone(tcp_connected);
+                let opened = attempt(server, found, handler, channels, dialer, order).await?;
                 opened.ok_or_else(|| {
                     replica.get_or_init(|| (Instant::now(), no_primary(found))).1.clone()
                 })
@@ -68,7 +71,7 @@ pub(crate) async fn open(
     };
     let Some(opened) = each_trip_within(limit, pin!(opening)).await else {
         let error = replica.get().map(|(_, error)| error.clone());
-        return Err(error.unwrap_or_else(|| timed_out(server, known.as_ref())));
+        return Err(error.unwrap_or_else(|| timed_out(server, known.as_ref(), tcp_connected)));
     };
     let opened = opened?;
     opened.state().open()?;
@@ -85,19 +88,17 @@ enum Order {
     Sequential,
 }
 
-/// Connects to one address. `None` if the server there is a replica.
+/// Connects to the one address of `dialer`. `None` if the server there is a replica.
 async fn attempt(
     server: &Arc<Server>,
     found: &FoundServer,
     handler: &Arc<dyn EventHandler>,
     channels: &[&str],
-    address: Option<SocketAddr>,
+    dialer: Dialer,
     order: Order,
 ) -> StoreResult<Option<Arc<Connection>>> {
     let in_flight = InFlight::new(server.config.settings.response_timeout);
     let state = Arc::new(ConnectionState::new(found, Arc::clone(handler), in_flight));
-    let mut dialer = server.dialer.clone();
-    dialer.sockets.address = address;
     let greeting = greet(server, found, dialer.clone(), &state);
     let greeted = if channels.is_empty() {
         greeting.await?
@@ -132,7 +133,7 @@ async fn greet(
     mut dialer: Dialer,
     state: &Arc<ConnectionState>,
 ) -> StoreResult<Option<Dialed>> {
-    dialer.sockets.last_reply = Some(Arc::clone(&state.in_flight.last_reply));
+    dialer.sockets.connection = Some(Arc::clone(state));
     let dialed = dialer.dial(&found.info, Some(Arc::new(PushReceiver::new(state)))).await;
     let mut dialed = dialed.map_err(|error| explain(&error, server, found))?;
     // Count the handshake as a request, to get a first round-trip time.
@@ -168,12 +169,20 @@ fn no_primary(found: &FoundServer) -> StoreError {
     StoreError::unavailable(text)
 }
 
-fn timed_out(server: &Server, found: Option<&FoundServer>) -> StoreError {
+fn timed_out(
+    server: &Server,
+    found: Option<&FoundServer>,
+    tcp_connected: &OnceLock<()>,
+) -> StoreError {
     let limit = server.config.settings.connect_timeout;
     let address = found.map_or(&server.name, |found| &found.address);
     // A plaintext server takes a TLS handshake for an incomplete command, and waits for the rest.
     let is_tls = found.is_some_and(|found| matches!(found.info.addr(), TcpTls { .. }));
-    let hint = if is_tls { ": check that the server uses TLS on this port" } else { "" };
+    let hint = if is_tls && tcp_connected.get().is_some() {
+        ": check that the server uses TLS on this port"
+    } else {
+        ""
+    };
     let message = format!("could not connect to redis at {address} within {limit:?}{hint}");
     StoreError::unavailable(message)
 }

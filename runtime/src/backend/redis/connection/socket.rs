@@ -3,25 +3,27 @@
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures_util::future::select_ok;
 use redis::aio::AsyncStream;
 use redis::io::tcp::TcpSettings;
-use redis::io::tcp::socket2::SockRef;
 use redis::{ConnectionAddr, ConnectionInfo, ErrorKind, RedisError, RedisResult};
+use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 #[cfg(unix)]
 use tokio::net::UnixStream;
 
+use super::abandoned::AbandonedSockets;
+use super::state::ConnectionState;
 #[cfg(feature = "rustls")]
 use super::tls::Encryption;
 use crate::backend::toolkit::lookup::lookup;
 use crate::backend::toolkit::tls_parameters::TLS_FEATURES;
-use crate::util::timeout::LastReply;
+use crate::util::clock::Clock;
 
 /// Opens sockets, in clear or encrypted.
 #[derive(Clone, Debug)]
@@ -31,15 +33,29 @@ pub(crate) struct Sockets {
     /// The one address of the host to connect to. `None` for any.
     pub(crate) address: Option<SocketAddr>,
     pub(crate) connect_timeout: Duration,
-    /// Where to note that something has arrived.
-    pub(crate) last_reply: Option<Arc<LastReply>>,
+    /// The connection whose requests the socket carries. `None` for a subscriber or a sentinel.
+    pub(crate) connection: Option<Arc<ConnectionState>>,
+    /// Set once TCP has connected, which helps to explain a timeout.
+    pub(crate) tcp_connected: Arc<OnceLock<()>>,
+    pub(crate) abandoned: Arc<AbandonedSockets>,
 }
 
 /// An open socket of any kind.
 pub(super) type Socket = Pin<Box<dyn AsyncStream + Send>>;
 
-/// A socket that notes its reads. The `redis` crate drops the reply to a cancelled request unseen.
-struct Watched(Socket, Arc<LastReply>);
+/// The socket for a connection's requests.
+///
+/// It notes its reads, because the `redis` crate drops the reply to a cancelled request unseen. If the
+/// connection has fallen silent, its drop passes the socket to [`AbandonedSockets`].
+struct Watched<S> {
+    stream: S,
+    tcp_of: TcpOf<S>,
+    connection: Arc<ConnectionState>,
+    abandoned: Arc<AbandonedSockets>,
+}
+
+/// Returns the TCP socket beneath a stream, if there is one.
+type TcpOf<S> = fn(&S) -> Option<&TcpStream>;
 
 impl Sockets {
     /// The addresses of a server. `None` stands for a socket that has none.
@@ -58,17 +74,9 @@ impl Sockets {
     }
 
     pub(super) async fn open(&self, info: &ConnectionInfo) -> RedisResult<Socket> {
-        let socket = self.open_unwatched(info).await?;
-        Ok(match &self.last_reply {
-            Some(last_reply) => Box::pin(Watched(socket, Arc::clone(last_reply))),
-            None => socket,
-        })
-    }
-
-    async fn open_unwatched(&self, info: &ConnectionInfo) -> RedisResult<Socket> {
         #[cfg(feature = "__simulator")]
         if let Some(opening) = crate::util::simulated::world().map(|world| world.open_socket()) {
-            return Ok(Box::into_pin(opening.await?));
+            return Ok(self.watch(opening.await?, |_| None));
         }
         let unsupported = || {
             let (text, detail) = match info.addr() {
@@ -80,19 +88,31 @@ impl Sockets {
         match info.addr() {
             ConnectionAddr::Tcp(host, port) => {
                 let stream = self.connect(host, *port, info.tcp_settings()).await?;
-                Ok(Box::pin(stream))
+                Ok(self.watch(stream, |tcp| Some(tcp)))
             }
             #[cfg(feature = "rustls")]
             ConnectionAddr::TcpTls { host, port, .. } => {
                 let encryption = self.encryption.as_ref().ok_or_else(unsupported)?;
                 let connect = || self.connect(host, *port, info.tcp_settings());
                 let stream = encryption.connect(host, connect).await?;
-                Ok(Box::pin(stream))
+                Ok(self.watch(stream, |tls| Some(tls.get_ref().0)))
             }
             #[cfg(unix)]
-            ConnectionAddr::Unix(path) => Ok(Box::pin(UnixStream::connect(path).await?)),
+            ConnectionAddr::Unix(path) => {
+                Ok(self.watch(UnixStream::connect(path).await?, |_| None))
+            }
             _ => Err(unsupported()),
         }
+    }
+
+    /// Boxes `stream`, as [`Watched`] if it is for a connection's requests.
+    fn watch<S: AsyncStream + Send + Unpin + 'static>(
+        &self,
+        stream: S,
+        tcp_of: TcpOf<S>,
+    ) -> Socket {
+        let Some(connection) = self.connection.clone() else { return Box::pin(stream) };
+        Box::pin(Watched { stream, tcp_of, connection, abandoned: Arc::clone(&self.abandoned) })
     }
 
     /// Unless one is chosen, connects to all addresses of the host and keeps the first connection,
@@ -112,6 +132,10 @@ impl Sockets {
         }
         let attempts = addresses.into_iter().map(|address| Box::pin(TcpStream::connect(address)));
         let stream = select_ok(attempts).await?.0;
+        self.tcp_connected.get_or_init(|| ());
+        if let Some(connection) = &self.connection {
+            self.abandoned.note_reached(connection.address(), Clock::Boot.now());
+        }
         stream.set_nodelay(settings.nodelay())?;
         if let Some(keepalive) = settings.keepalive() {
             SockRef::from(&stream).set_tcp_keepalive(keepalive)?;
@@ -120,31 +144,43 @@ impl Sockets {
     }
 }
 
-impl AsyncRead for Watched {
+impl<S> Drop for Watched<S> {
+    fn drop(&mut self) {
+        if let Some(silent_at) = self.connection.silent_at()
+            && let Some(tcp) = (self.tcp_of)(&self.stream)
+        {
+            self.abandoned.add(&SockRef::from(tcp), self.connection.address(), silent_at);
+        }
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for Watched<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        self.0.as_mut().poll_read(cx, buffer).map_ok(|()| _ = self.1.note())
+        Pin::new(&mut self.stream)
+            .poll_read(cx, buffer)
+            .map_ok(|()| _ = self.connection.in_flight.last_reply.note())
     }
 }
 
-impl AsyncWrite for Watched {
+impl<S: AsyncWrite + Unpin> AsyncWrite for Watched<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.0.as_mut().poll_write(cx, bytes)
+        Pin::new(&mut self.stream).poll_write(cx, bytes)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.0.as_mut().poll_flush(cx)
+        Pin::new(&mut self.stream).poll_flush(cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.0.as_mut().poll_shutdown(cx)
+        Pin::new(&mut self.stream).poll_shutdown(cx)
     }
 }
 

@@ -12,6 +12,7 @@ use super::in_flight::{InFlight, Sent};
 use crate::backend::redis::command::role::Role;
 use crate::backend::redis::found::FoundServer;
 use crate::backend::{StoreError, StoreResult};
+use crate::util::clock::{Clock, Timestamp};
 
 /// The part of a connection that it shares with the task that reads it.
 pub(crate) struct ConnectionState {
@@ -25,6 +26,8 @@ pub(crate) struct ConnectionState {
     opened: OnceLock<()>,
     /// The reason why the connection was closed.
     closed: OnceLock<String>,
+    /// When it was abandoned because the server did not answer.
+    silent_at: OnceLock<Timestamp>,
     /// Set once replies may no longer belong to their requests.
     out_of_step: OnceLock<()>,
     pub(crate) in_flight: Arc<InFlight>,
@@ -57,13 +60,14 @@ impl ConnectionState {
         in_flight: Arc<InFlight>,
     ) -> Self {
         let (address, epoch) = (Arc::clone(&found.address), found.epoch);
-        let (opened, closed, out_of_step, subscribed, closing) = Default::default();
+        let (opened, closed, silent_at, out_of_step, subscribed, closing) = Default::default();
         Self {
             address,
             epoch,
             handler,
             opened,
             closed,
+            silent_at,
             out_of_step,
             in_flight,
             subscribed,
@@ -140,6 +144,17 @@ impl ConnectionState {
         if self.opened.get().is_some() {
             self.handler.closed(self);
         }
+    }
+
+    /// Closes a connection on which the server does not answer. Its socket will be
+    /// [reset](super::abandoned), even if the connection was already closed for another reason.
+    pub(super) fn close_as_silent(&self, reason: &str) {
+        self.silent_at.get_or_init(|| Clock::Boot.now());
+        self.close(reason);
+    }
+
+    pub(super) fn silent_at(&self) -> Option<Timestamp> {
+        self.silent_at.get().copied()
     }
 
     /// Closes the connection after an unexpected reply. Requests in flight count as unanswered.
@@ -223,7 +238,7 @@ impl Drop for RequestInFlight<'_> {
     fn drop(&mut self) {
         if !self.answered && self.state.in_flight.given_up(self.sent) {
             let (address, limit) = (&self.state.address, self.state.in_flight.limit());
-            self.state.close(&format!("redis at {address} did not answer for {limit:?}"));
+            self.state.close_as_silent(&format!("redis at {address} did not answer for {limit:?}"));
         }
     }
 }

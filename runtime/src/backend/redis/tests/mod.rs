@@ -32,6 +32,8 @@ mod replicas;
 mod runtimes;
 #[cfg(feature = "sentinel")]
 mod sentinels;
+#[cfg(target_os = "linux")]
+mod sockets;
 mod wrappers;
 mod wrong_replies;
 
