@@ -161,7 +161,8 @@ impl Round<'_> {
     }
 }
 
-/// Whether `condition` holds within eight seconds, which is less than a claim or a waiter's poll interval.
+/// Whether `condition` holds within eight seconds. That must stay below the clients' claim, timeouts and
+/// poll interval in `store.rs`, or one of those timers could end a standstill before it is reported.
 /// The time is counted in steps, so that a stall of the whole machine uses up only one.
 fn soon(condition: impl Fn() -> bool) -> bool {
     (0..800).any(|_| {

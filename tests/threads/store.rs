@@ -90,7 +90,7 @@ impl Servers {
     /// All times are long, so that no timer stands in for a lost wake-up or a lost release.
     fn builder(&self) -> LockClientBuilder {
         let at = |url: String| {
-            LockClient::builder().url(&url).connect_timeout(ms(8_000)).response_timeout(ms(8_000))
+            LockClient::builder().url(&url).connect_timeout(ms(20_000)).response_timeout(ms(20_000))
         };
         let builder = match self {
             Self::Memory(store) => LockClient::builder().memory_store(store.clone()),

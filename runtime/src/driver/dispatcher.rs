@@ -187,7 +187,9 @@ impl Dispatcher {
         self.note_connection(reply.is_ok() && self.channel.get_open().is_some());
         if matches!(reply, Ok(Released::Taken))
             && client.table().releases.wakes_next(due.id)
-            && let Some(channel) = self.channel.get_open()
+            // A cluster's channel closes when its connection to any node ends, and reopens immediately.
+            // Wait only briefly, because `shutdown` counts this release as unanswered until it is noted.
+            && let Ok(Ok(channel)) = timeout(ANSWERED_WITHIN, self.channel.get(client)).await
         {
             // The contenders behind this owner do not know when the lock ends, so wake them. If that
             // fails, they ask again by themselves within seconds.

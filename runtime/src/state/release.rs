@@ -73,7 +73,7 @@ pub(crate) fn in_background(client: &Arc<ClientState>, mut release: Release) {
     match inline::poll(request.as_mut(), &on_reply) {
         Poll::Ready(reply) => {
             note_reply(client, &lock, logs, &reply);
-            if reply.is_err() {
+            if !release.settled_by.settles(&reply) {
                 leave_to_driver(client, release);
             }
         }

@@ -67,7 +67,14 @@ impl Connection {
             }
             Some(Fault::Slow(time)) => there = time,
             Some(Fault::SlowReply(time)) => back = time,
-            Some(Fault::Outage(_) | Fault::ReplyLost | Fault::Unsent) | None => {}
+            Some(
+                Fault::CutAfterReply
+                | Fault::ImmediateReply
+                | Fault::Outage(_)
+                | Fault::ReplyLost
+                | Fault::Unsent,
+            )
+            | None => {}
         }
         let arrive = move |connection: Arc<Self>| {
             execute();
@@ -137,6 +144,11 @@ impl Line for Connection {
             if fault == Some(Fault::Unsent) {
                 return Box::pin(async { Err(io::ErrorKind::BrokenPipe.into()) });
             }
+            if fault == Some(Fault::ImmediateReply) {
+                assert_eq!(self.state().unanswered, 0, "it would overtake another request");
+                execute();
+                return Box::pin(async { Ok(()) });
+            }
             self.state().unanswered += 1;
             Arc::clone(&this).carry(
                 fault,
@@ -147,6 +159,9 @@ impl Line for Connection {
                     this.network.note_reply();
                     // The request may have been dropped.
                     let _ = reply.send(());
+                    if fault == Some(Fault::CutAfterReply) {
+                        this.close();
+                    }
                 }),
             );
         }

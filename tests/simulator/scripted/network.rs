@@ -23,6 +23,10 @@ use crate::{KEY, LEASE, seconds};
 /// What happens to a request. Each duration counts from when the request is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
+    /// The reply arrives, and the connection breaks before the client has handled it.
+    CutAfterReply,
+    /// The reply is ready in the poll that sends the request, as when another thread reads the socket.
+    ImmediateReply,
     /// The connection breaks, and the request still arrives after this time.
     Late(Duration),
     /// The connection breaks, and the request never arrives.
@@ -68,6 +72,7 @@ struct State {
     faults: Vec<(Request, Fault)>,
     connections: Vec<Weak<Connection>>,
     down_until: Instant,
+    connect_time: Duration,
     /// When the last fault so far has ended, or will end.
     faults_end: Instant,
 }
@@ -78,7 +83,13 @@ pub(crate) fn play<T>(test: impl AsyncFnOnce(Network) -> T) -> T {
     let output = runtime.block_on(async {
         let start = Instant::now();
         let (faults, connections) = (Vec::new(), Vec::new());
-        let state = Mutex::new(State { faults, connections, down_until: start, faults_end: start });
+        let state = Mutex::new(State {
+            faults,
+            connections,
+            down_until: start,
+            connect_time: 2 * LATENCY,
+            faults_end: start,
+        });
         let (store, sent) = (MemoryStore::new(), watch::Sender::default());
         // Built before the world is set, so that it bypasses the network.
         let other = builder_on(&store).build().unwrap();
@@ -136,6 +147,11 @@ impl Network {
             std::mem::take(&mut state.connections)
         };
         connections.iter().filter_map(Weak::upgrade).for_each(|connection| connection.close());
+    }
+
+    /// From now on, opening a connection takes this `time`.
+    pub(crate) fn delay_connections(&self, time: Duration) {
+        self.state().connect_time = time;
     }
 
     /// The names of all requests so far.
@@ -206,7 +222,11 @@ impl Network {
 impl Fault {
     fn length(self) -> Duration {
         match self {
-            Self::Lost | Self::ReplyLost | Self::Unsent => Duration::ZERO,
+            Self::CutAfterReply
+            | Self::ImmediateReply
+            | Self::Lost
+            | Self::ReplyLost
+            | Self::Unsent => Duration::ZERO,
             Self::Late(time)
             | Self::Outage(time)
             | Self::Slow(time)
@@ -257,7 +277,8 @@ impl World for Scripted {
     fn open_line(&self, closed: Action) -> BoxFuture<'static, io::Result<Arc<dyn Line>>> {
         let network = self.network.clone();
         Box::pin(async move {
-            sleep(2 * LATENCY).await;
+            let connect_time = network.state().connect_time;
+            sleep(connect_time).await;
             if Instant::now() < network.state().down_until {
                 return Err(io::ErrorKind::ConnectionRefused.into());
             }

@@ -55,6 +55,22 @@ fn late_acquire_is_released_though_another_call_has_reconnected() {
     });
 }
 
+#[test]
+fn late_acquire_is_released_though_the_first_release_is_answered_in_its_first_poll() {
+    play(async |network| {
+        let client = network.client().await;
+        network.next("acquire", Fault::Late(seconds(5)));
+        let guard = client.lock(key()).acquire().await.unwrap();
+        // This opens the caller's connection again, so that the release is not left to the driver.
+        client.lock(LockKey::literal("other")).run(async |_| ()).await.unwrap();
+        network.next("release", Fault::ImmediateReply);
+
+        drop(guard);
+
+        network.expect_free_after(REPEATED).await;
+    });
+}
+
 /// The acquire arrives more than a lease after it has failed, but less than a lease after the release.
 #[test]
 fn late_acquire_is_released_for_a_whole_lease_after_its_hold() {

@@ -234,7 +234,8 @@ async fn expect_no_false_belief(network: &Network, client: &LockClient) {
 const FIRST_KEY: &str = "customer";
 
 const LATE: Duration = seconds(2);
-const FAULTS: [Fault; 7] = [
+const FAULTS: [Fault; 8] = [
+    Fault::CutAfterReply,
     Fault::Late(LATE),
     Fault::Lost,
     Fault::Outage(seconds(1)),

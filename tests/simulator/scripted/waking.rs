@@ -1,10 +1,10 @@
 //! Wake-ups that no timer repeats, or only after seconds.
 
-use distlock::LockErrorKind;
+use distlock::{LockClient, LockErrorKind, LockGuard};
 use futures_util::FutureExt;
 use tokio::time::{Instant, sleep};
 
-use crate::network::{Fault, Request, play};
+use crate::network::{Fault, Network, Request, play};
 use crate::{LEASE, key, ms, seconds};
 
 #[test]
@@ -85,4 +85,43 @@ fn waiter_is_woken_by_a_release_that_is_retried_after_min_hold() {
         drop(waiter.await.unwrap().unwrap());
         assert!(start.elapsed() < seconds(6), "{:?}", start.elapsed());
     });
+}
+
+#[test]
+fn waiter_that_leaves_wakes_the_next_though_its_connection_ends_after_the_release() {
+    play(async |network| {
+        let client = network.client().await;
+        let _held = leave_as_next_in_line(&network, &client).await;
+
+        sleep(ms(100)).await;
+
+        assert!(network.requests().ends_with(&["release", "wake"]), "{:?}", network.requests());
+    });
+}
+
+#[test]
+fn shutdown_does_not_wait_for_a_connection_that_only_a_wake_up_needs() {
+    play(async |network| {
+        let client = network.client().await;
+        let _held = leave_as_next_in_line(&network, &client).await;
+        network.delay_connections(LEASE);
+
+        client.shutdown(seconds(1)).await.unwrap();
+    });
+}
+
+/// Drops a waiter of `client` that the store has notified as next in line, so it owes a wake-up to the
+/// waiters behind it. Its connection will end right after its release. Returns the holder's guard.
+async fn leave_as_next_in_line(network: &Network, client: &LockClient) -> LockGuard {
+    let held = network.other().lock(key()).acquire().await.unwrap();
+    let first = tokio::spawn(network.client().await.lock(key()).acquire());
+    sleep(ms(100)).await;
+    let second = tokio::spawn(client.lock(key()).acquire());
+    sleep(ms(100)).await;
+    drop(held);
+    let held = first.await.unwrap().unwrap();
+    network.next("release", Fault::CutAfterReply);
+    second.abort();
+    assert!(second.await.unwrap_err().is_cancelled());
+    held
 }
