@@ -60,12 +60,12 @@ async fn idle_connection_that_does_not_answer_its_heartbeat_is_replaced() {
 #[tokio::test]
 #[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn idle_driver_outlasts_the_timeout_of_redis_after_a_change_of_password() {
-    let server = RedisServer::with_arguments(&["--timeout", "62"]);
+    let server = RedisServer::with_arguments(&["--timeout", "30"]);
     server.run::<()>(&["ACL", "SETUSER", "app", "on", ">old", "~*", "&*", "+@all"]);
     let proxy = Proxy::start(server.address());
     let url = format!("redis://app:old@{}", proxy.address());
     let locks = patient(url).wait(LONG).connect().await.unwrap();
-    let guard = locks.on("stock").lease(3 * ms(66_000)).acquire().await.unwrap();
+    let guard = locks.on("stock").lease(3 * ms(34_000)).acquire().await.unwrap();
     let before = proxy.requests().len();
 
     server.run::<()>(&["ACL", "SETUSER", "app", "resetpass", ">new"]);

@@ -46,7 +46,8 @@ impl Heartbeat {
     }
 }
 
-const LONGEST_IDLE: Duration = Duration::from_secs(60);
+/// Below 30 seconds, which is a common value of Redis's `timeout`.
+const LONGEST_IDLE: Duration = Duration::from_secs(25);
 
 #[cfg(test)]
 mod tests {
@@ -76,13 +77,13 @@ mod tests {
     fn subscriber_is_never_idle_for_longer_than_its_connection() {
         for period in 1..200 {
             let longest = beats(period).windows(2).map(|pair| pair[1].0 - pair[0].0).max().unwrap();
-            assert!(longest <= period.clamp(5, 60), "{longest} s, with a request every {period} s");
+            assert!(longest <= period.clamp(5, 25), "{longest} s, with a request every {period} s");
         }
     }
 
     #[test]
-    fn idle_connection_sends_one_heartbeat_on_each_socket_in_55_seconds() {
-        let expected = [55, 110, 165].map(|second| (second, Beat::BothSockets));
+    fn idle_connection_sends_one_heartbeat_on_each_socket_in_20_seconds() {
+        let expected = [20, 40, 60].map(|second| (second, Beat::BothSockets));
         assert_eq!(beats(u64::MAX)[1..4], expected);
     }
 }
