@@ -24,7 +24,7 @@ use super::topology::Address;
 use crate::backend::redis::command::error::{self, Redirect};
 use crate::backend::redis::command::slot::shard_channel;
 use crate::backend::redis::connection::Connection;
-use crate::backend::redis::connection::subscription::RETRY_EVERY;
+use crate::backend::redis::connection::subscription::LONGEST_RETRY_PAUSE;
 use crate::backend::redis::format::LockFormat;
 use crate::backend::redis::server::Fact;
 use crate::backend::{StoreError, StoreErrorKind, StoreResult};
@@ -180,8 +180,9 @@ impl Subscriptions {
             if !self.connections.reaches(address) {
                 return NoSubscription::Store(error);
             }
-            let is_new =
-                self.full.lock().insert(address.clone(), CLOCK.now() + RETRY_EVERY).is_none();
+            // No shorter first pause: waiters wait for each attempt, which can take a whole timeout.
+            let retry_at = CLOCK.now() + LONGEST_RETRY_PAUSE;
+            let is_new = self.full.lock().insert(address.clone(), retry_at).is_none();
             if is_new {
                 self.connections.cannot_subscribe(&error);
                 // The node may also have died without closing its connection for requests.

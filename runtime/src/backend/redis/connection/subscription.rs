@@ -154,8 +154,10 @@ impl Subscription {
     /// Repeats the attempt until it has a final outcome. The first failure has been reported.
     async fn retry(&self, mut requests: MultiplexedConnection) -> Option<Subscriber> {
         let (config, address) = (&self.server.config, &self.found.address);
+        let mut pause = FIRST_RETRY_PAUSE;
         loop {
-            sleep(RETRY_EVERY).await;
+            sleep(pause).await;
+            pause = LONGEST_RETRY_PAUSE.min(2 * pause);
             // The credentials may have changed since the connection was opened.
             let turn = config.authenticator.begin(address, config.settings.connect_timeout).await;
             let Ok(turn) = turn else { continue };
@@ -239,9 +241,13 @@ fn probe(server: &Server, channel: &str) -> Pipeline {
     pipeline
 }
 
-/// The pause after a socket for messages could not be opened. Until there is one, the process
-/// misses roll calls, and a survey can take its holders for dead.
-pub(crate) const RETRY_EVERY: Duration = Duration::from_secs(10);
+/// The first pause after a socket for messages could not be opened. It is short, because a process
+/// that polls upsets the turns in the queue, and can starve the waiters of healthy processes.
+const FIRST_RETRY_PAUSE: Duration = Duration::from_millis(500);
+
+/// The pause doubles up to this. Without a socket for messages, the process misses roll calls, and
+/// a survey can take its holders for dead.
+pub(crate) const LONGEST_RETRY_PAUSE: Duration = Duration::from_secs(10);
 
 /// Enough to meet the primary once, if a load balancer takes its servers in turn.
 const MOST_DIALS: usize = 10;

@@ -344,3 +344,19 @@ async fn read_only_client_refuses_a_replica_behind_a_proxy_that_calls_itself_a_p
     })
     .await;
 }
+
+#[tokio::test]
+async fn failed_subscription_is_retried_soon_and_then_less_often() {
+    let server = RedisServer::start();
+    let proxy = Proxy::start(server.address());
+    for _ in 0..3 {
+        proxy.answer_next("SUBSCRIBE", "-OOM command not allowed");
+    }
+    let started = Instant::now();
+    let contender = Contender::on(Arc::new(backend_at(&proxy.url()))).await;
+
+    let is_subscribed = async || contender.channel().delivers_events();
+    testkit::eventually("the fourth attempt succeeds", 5 * SLACK, is_subscribed).await;
+
+    assert!(started.elapsed() >= Duration::from_millis(500 + 1_000 + 2_000));
+}
