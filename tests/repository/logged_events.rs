@@ -57,6 +57,7 @@ const LISTED: &[(&str, &str)] = &[
     ("ended", "a lock was lost"),
     ("error_replaced", "a permanent error"),
     ("error_replaced", "instead of the error `ShutDown`"),
+    ("first_attempt_failed", "failed its first attempt"),
     ("following", "follows"),
     ("function_dropped", "cancelled before it finished"),
     ("ignored_parameters", "URL parameters are ignored"),

@@ -574,7 +574,8 @@ impl LockClientBuilder {
 
     /// Creates the client and connects it. Retries until `wait` has elapsed, because the store may
     /// become reachable shortly after the program starts. With a `wait` of zero it tries once.
-    /// Permanent errors, such as a wrong password, are not retried.
+    /// Permanent errors, such as a wrong password, are not retried. The first failure that is retried
+    /// is logged as a warning.
     ///
     /// It then opens the connection for renewals. If that fails, the call still succeeds, and
     /// renewals use the callers' connections until they have their own.

@@ -1,12 +1,15 @@
 //! What a service does at its start, while its store may be starting too: connecting and migrating.
 
+use std::mem;
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 
 use super::retry::{LONGEST_PAUSE, until_answered};
+use crate::backend::StoreErrorKind;
 use crate::error::{LockError, LockErrorKind};
 use crate::hold::refusal;
+use crate::observe::telemetry;
 use crate::state::ClientState;
 
 /// Opens the connection of the calling runtime, and then that for renewals, within `wait`. If `wait`
@@ -34,8 +37,18 @@ pub(super) async fn migrate(state: &ClientState, wait: Duration) -> Result<(), L
         state.log_warnings();
         migrated
     };
-    let left = || wait.checked_sub(start.elapsed()).filter(|left| !left.is_zero());
-    until_answered(attempt, |_| left()).await.map_err(refusal::store)
+    let mut is_first = true;
+    let migrating = until_answered(attempt, |error| {
+        let left = wait.checked_sub(start.elapsed()).filter(|left| !left.is_zero())?;
+        if mem::take(&mut is_first) {
+            telemetry::first_attempt_failed(&error.message);
+        }
+        Some(left)
+    });
+    migrating.await.map_err(|error| match error.kind {
+        StoreErrorKind::Unavailable => name_wait(refusal::store(error), wait),
+        StoreErrorKind::Foreign | StoreErrorKind::Permanent => refusal::store(error),
+    })
 }
 
 /// Retries until `wait` has elapsed. Permanent errors, such as a wrong password, are not retried.
@@ -43,17 +56,25 @@ async fn connect_caller(state: &ClientState, wait: Duration) -> Result<(), LockE
     let mut last = None;
     let attempt = || state.channel();
     let connecting = until_answered(attempt, |error| {
-        last = Some(error.clone());
+        if last.replace(error.clone()).is_none() {
+            telemetry::first_attempt_failed(&error.message);
+        }
         Some(LONGEST_PAUSE)
     });
     match (timeout(wait, connecting).await, last) {
         (Ok(outcome), _) => outcome.map(drop).map_err(refusal::store),
-        (Err(_), Some(error)) => Err(refusal::store(error)),
+        (Err(_), Some(error)) => Err(name_wait(refusal::store(error), wait)),
         (Err(_), None) => {
             let text = format!("the lock store did not answer within {wait:?}");
-            Err(LockError::new(LockErrorKind::Backend, text))
+            Err(name_wait(LockError::new(LockErrorKind::Backend, text), wait))
         }
     }
+}
+
+/// The store's own error names at most `connect_timeout`. Raising that alone does not help if `wait`
+/// ends first, as it does with a slow DNS lookup.
+fn name_wait(error: LockError, wait: Duration) -> LockError {
+    error.continued(&format!("; if connecting needs more time, raise `wait`, which is {wait:?}"))
 }
 
 /// Has the driver open its channel, if renewals need one. Returns once that has succeeded or failed.

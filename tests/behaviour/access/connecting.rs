@@ -9,12 +9,16 @@ use std::time::{Duration, Instant};
 use distlock::settings::Credentials;
 use distlock::{LockClient, LockErrorKind, LockKey};
 use futures_util::future::join_all;
-use testkit::{Proxy, RedisServer, eventually, free_port, patient, unique_key, woken_within};
+use testkit::{
+    Proxy, RedisServer, eventually, free_port, patient, ran_in_own_process, unique_key,
+    woken_within,
+};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
 
 use crate::common::{LONG, LockText, PAST_ONE_LEASE, RENEWED, SLACK, SOON, ms, queued_at};
+use crate::logged;
 
 async fn run(server: &RedisServer, words: &[&str]) {
     let mut command = redis::cmd(words[0]);
@@ -38,6 +42,37 @@ async fn connect_goes_on_trying_until_the_way_to_redis_opens() {
     proxy.heal();
 
     connecting.await.unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn connect_logs_its_first_failure_while_it_retries() {
+    if ran_in_own_process() {
+        return;
+    }
+    logged::listen();
+    let server = RedisServer::start();
+    let proxy = Proxy::start(server.address());
+    proxy.answer_all("HELLO", "-LOADING Redis is loading");
+
+    let connecting = tokio::spawn(patient(proxy.url()).wait(LONG).connect());
+
+    eventually("several attempts fail", LONG, async || proxy.connections() > 3).await;
+    let lines = logged::warnings();
+    assert!(matches!(&lines[..], [line] if line.contains("LOADING")), "{lines:?}");
+    proxy.heal();
+    connecting.await.unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn connect_that_gives_up_names_its_wait() {
+    let silent = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+    for port in [free_port(), silent.local_addr().unwrap().port()] {
+        let connecting = patient(format!("redis://127.0.0.1:{port}")).wait(ms(300)).connect();
+
+        let error = connecting.await.unwrap_err().to_string();
+
+        assert!(error.contains("`wait`, which is 300ms"), "{error}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

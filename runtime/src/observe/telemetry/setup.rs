@@ -63,11 +63,21 @@ pub(crate) fn odd_namespace(namespace: &str) {
     );
 }
 
+/// The first attempt of `connect` or `migrate` has failed with `error`. With a long `wait`, the program
+/// would otherwise seem to hang.
+pub(crate) fn first_attempt_failed(error: &str) {
+    event!(
+        WARN,
+        "cannot use the lock store yet, and will retry until the LockClient's wait has elapsed",
+        "distlock.error" = error
+    );
+}
+
 /// Redis takes requests, but the connection for its messages has failed with `error`.
 pub(crate) fn subscription_failed(error: &str) {
     event!(
         WARN,
-        "cannot open a connection for the store's notifications, and will retry every 10 seconds. \
+        "cannot open a connection for the store's notifications, and will retry within 10 seconds. \
          Until then, locks are still renewed, but waiters poll, and operators' tools may show this \
          process as silent. If the server or a proxy has a limit on connections, it must allow \
          at least three for each LockClient, or four on each primary of a cluster",
