@@ -21,10 +21,18 @@ pub(super) struct Epochs {
     behind_since: Option<Timestamp>,
 }
 
+/// The newest primary that a client has heard of.
+#[derive(Debug, Default)]
+pub(super) struct KnownPrimary {
+    /// As the sentinels count it.
+    pub(super) epoch: u64,
+    pub(super) address: Option<Arc<str>>,
+}
+
 impl Epochs {
-    /// The latest epoch, as the sentinels count it.
-    pub(super) fn latest_of_sentinels(&self) -> u64 {
-        self.latest.saturating_sub(self.raised_by)
+    pub(super) fn known(&self) -> KnownPrimary {
+        let epoch = self.latest.saturating_sub(self.raised_by);
+        KnownPrimary { epoch, address: self.address.clone() }
     }
 
     /// Adds the offset to the epoch that one sentinel reported, and records it if it is newer.
@@ -90,7 +98,7 @@ mod tests {
         let mut epochs = Epochs::default();
         assert_eq!(agreed(&mut epochs, "a", 5, 0), 5);
         assert_eq!(agreed(&mut epochs, "a", 0, 1), 5);
-        assert_eq!(epochs.latest_of_sentinels(), 0);
+        assert_eq!(epochs.known().epoch, 0);
         assert_eq!(agreed(&mut epochs, "b", 1, 2), 6);
         let mut late = found("a", 0);
         epochs.hear(&mut late);

@@ -7,6 +7,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::time::sleep;
 
 use super::ask::Report;
+use super::epochs::KnownPrimary;
 use super::service::Sentinels;
 use super::tally::Tally;
 use crate::backend::StoreResult;
@@ -15,12 +16,12 @@ use crate::backend::redis::found::FoundServer;
 use crate::util::timeout::each_trip_within;
 
 impl Sentinels {
-    /// Asks for the primary, with `limit` for each round trip. `newest` is the latest known epoch.
-    pub(crate) async fn find(
+    /// Asks for the primary, with `limit` for each round trip.
+    pub(super) async fn find(
         &self,
         dialer: &Dialer,
         limit: Duration,
-        newest: u64,
+        known: KnownPrimary,
     ) -> StoreResult<FoundServer> {
         let asking = self.sentinels.iter().map(|sentinel| async move {
             let asked = self.ask_once(dialer, sentinel);
@@ -28,9 +29,9 @@ impl Sentinels {
             report.unwrap_or_else(|| Report::silent(sentinel, limit))
         });
         let mut asking: FuturesUnordered<_> = asking.collect();
-        let mut tally = Tally::new(asking.len(), newest);
+        let mut tally = Tally::new(asking.len(), known);
         let mut patience = pin!(sleep(limit / 4));
-        while !tally.is_complete() {
+        while !tally.is_complete(self) {
             tokio::select! {
                 report = asking.next() => match report {
                     Some(report) => tally.add(report),

@@ -1,6 +1,7 @@
 //! Collects the sentinels' answers and picks the primary from them.
 
 use super::ask::Report;
+use super::epochs::KnownPrimary;
 use super::service::{Primary, Sentinels};
 use crate::backend::{StoreError, StoreErrorKind, StoreResult};
 
@@ -10,13 +11,12 @@ pub(super) struct Tally {
     asked: usize,
     reports: Vec<Report>,
     is_one_enough: bool,
-    /// The latest epoch that this client knows. A sentinel with a lower epoch is stale.
-    newest: u64,
+    known: KnownPrimary,
 }
 
 impl Tally {
-    pub(super) fn new(asked: usize, newest: u64) -> Self {
-        Self { asked, reports: Vec::with_capacity(asked), is_one_enough: false, newest }
+    pub(super) fn new(asked: usize, known: KnownPrimary) -> Self {
+        Self { asked, reports: Vec::with_capacity(asked), is_one_enough: false, known }
     }
 
     pub(super) fn add(&mut self, report: Report) {
@@ -27,24 +27,32 @@ impl Tally {
         self.is_one_enough
     }
 
-    /// From here on a single answer is enough.
+    /// From here on a single answer is enough, unless it [may be stale](Self::may_be_stale).
     pub(super) fn take_any(&mut self) {
         self.is_one_enough = true;
     }
 
     /// Whether no more answers are needed: a majority has named a primary, so that at least one of
     /// them took part in the last failover, or one answer is enough by now. A majority is not
-    /// enough while it is behind `newest`, which this client may have learned from the sentinel
-    /// that led the failover.
-    pub(super) fn is_complete(&self) -> bool {
+    /// enough while it is behind the known epoch, which this client may have learned from the
+    /// sentinel that led the failover.
+    pub(super) fn is_complete(&self, sentinels: &Sentinels) -> bool {
         let named = self.primaries().count();
-        let up_to_date = self.primaries().any(|primary| primary.epoch >= self.newest);
-        (named > self.asked / 2 && up_to_date) || (self.is_one_enough && named > 0)
+        let up_to_date = self.primaries().any(|primary| primary.epoch >= self.known.epoch);
+        let is_credible = self.newest().is_some_and(|it| !self.may_be_stale(it, sentinels));
+        (named > self.asked / 2 && up_to_date) || (self.is_one_enough && is_credible)
     }
 
     /// The primary of the highest epoch, or why there is none.
     pub(super) fn primary(self, sentinels: &Sentinels) -> StoreResult<Primary> {
-        if let Some(primary) = self.primaries().max_by_key(|primary| primary.epoch) {
+        if let Some(primary) = self.newest() {
+            if self.may_be_stale(primary, sentinels) {
+                return Err(StoreError::unavailable(format!(
+                    "cannot find the primary of {sentinels}: their newest answer is older than the \
+                     last failover, so a majority of these sentinels must confirm it. Check that \
+                     they run and can be reached"
+                )));
+            }
             return Ok(primary.clone());
         }
         if let Some(unknown) = self.unknown(sentinels) {
@@ -72,6 +80,22 @@ impl Tally {
             text = format!("{text}: {}", reasons.join("; "));
         }
         Err(StoreError::new(kind, text))
+    }
+
+    /// Whether following `primary` could lead back to a server that was replaced.
+    ///
+    /// A sentinel reports an older epoch if it has missed a failover, or if it was recreated. If it
+    /// names the known primary, the cause does not matter. If it names another, only a majority shows
+    /// that it is not just cut off together with a former primary.
+    fn may_be_stale(&self, primary: &Primary, sentinels: &Sentinels) -> bool {
+        let agrees = |other: &&Primary| other.host == primary.host && other.port == primary.port;
+        primary.epoch < self.known.epoch
+            && self.known.address != Some(sentinels.found(primary).address)
+            && self.primaries().filter(agrees).count() <= self.asked / 2
+    }
+
+    fn newest(&self) -> Option<&Primary> {
+        self.primaries().max_by_key(|primary| primary.epoch)
     }
 
     fn primaries(&self) -> impl Iterator<Item = &Primary> {
@@ -102,38 +126,51 @@ mod tests {
 
     #[test]
     fn the_highest_epoch_of_a_majority_counts() {
-        let mut tally = Tally::new(3, 0);
+        let mut tally = Tally::new(3, KnownPrimary::default());
         tally.add(named("old", 1));
-        assert!(!tally.is_complete());
+        assert!(!tally.is_complete(&sentinels()));
         tally.add(named("new", 2));
-        assert!(tally.is_complete());
+        assert!(tally.is_complete(&sentinels()));
         assert_eq!(tally.primary(&sentinels()).unwrap().host, "new");
     }
 
     #[test]
     fn an_outdated_majority_is_not_enough() {
-        let mut tally = Tally::new(3, 2);
+        let mut tally = Tally::new(3, known("new", 2));
         tally.add(named("old", 1));
         tally.add(named("old", 1));
-        assert!(!tally.is_complete());
+        assert!(!tally.is_complete(&sentinels()));
         tally.add(named("new", 2));
-        assert!(tally.is_complete());
+        assert!(tally.is_complete(&sentinels()));
         assert_eq!(tally.primary(&sentinels()).unwrap().host, "new");
     }
 
     #[test]
     fn one_answer_is_enough_only_after_a_while() {
-        let mut tally = Tally::new(3, 0);
+        let mut tally = Tally::new(3, KnownPrimary::default());
         tally.add(Report::Failed(failure(StoreErrorKind::Unavailable)));
         tally.add(named("only", 1));
-        assert!(!tally.is_complete());
+        assert!(!tally.is_complete(&sentinels()));
         tally.take_any();
-        assert!(tally.is_complete());
+        assert!(tally.is_complete(&sentinels()));
+    }
+
+    #[test]
+    fn stale_answer_waits_for_the_other_sentinels() {
+        let mut tally = Tally::new(3, known("new", 2));
+        tally.take_any();
+        tally.add(named("old", 1));
+        assert!(!tally.is_complete(&sentinels()));
+        // A recreated sentinel does not make a majority with one that names another server.
+        tally.add(named("new", 0));
+        assert!(!tally.is_complete(&sentinels()));
+        tally.add(named("new", 2));
+        assert_eq!(tally.primary(&sentinels()).unwrap().host, "new");
     }
 
     #[test]
     fn an_unknown_service_is_named_with_those_that_are_known() {
-        let mut tally = Tally::new(2, 0);
+        let mut tally = Tally::new(2, KnownPrimary::default());
         tally.add(Report::Failed(failure(StoreErrorKind::Unavailable)));
         tally.add(Report::Unknown(vec!["orders".into(), "carts".into()]));
         let error = tally.primary(&sentinels()).unwrap_err();
@@ -148,7 +185,7 @@ mod tests {
         for (kinds, expected) in
             [([Permanent, Permanent], Permanent), ([Permanent, Unavailable], Unavailable)]
         {
-            let mut tally = Tally::new(2, 0);
+            let mut tally = Tally::new(2, KnownPrimary::default());
             kinds.into_iter().for_each(|kind| tally.add(Report::Failed(failure(kind))));
             assert_eq!(tally.primary(&sentinels()).unwrap_err().kind, expected);
         }
@@ -159,11 +196,16 @@ mod tests {
         let sentinels = read("redis-sentinel://app:p@secret/secret@h/2");
         let unreachable = StoreError::new(StoreErrorKind::Unavailable, "secret:26379 is down");
         for answer in [Report::Failed(unreachable), Report::Unknown(vec!["orders".into()])] {
-            let mut tally = Tally::new(1, 0);
+            let mut tally = Tally::new(1, KnownPrimary::default());
             tally.add(answer);
             let error = tally.primary(&sentinels).unwrap_err();
             assert!(!error.message.contains("secret"), "{error}");
         }
+    }
+
+    fn known(host: &str, epoch: u64) -> KnownPrimary {
+        let found = sentinels().found(&Primary { host: host.to_owned(), port: 1, epoch });
+        KnownPrimary { epoch, address: Some(found.address) }
     }
 
     fn named(host: &str, epoch: u64) -> Report {

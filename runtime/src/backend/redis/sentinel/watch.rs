@@ -9,10 +9,11 @@
 //! all sentinels are unreachable, `min-replicas-to-write` on the servers helps.
 
 use std::pin::pin;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::ptr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use redis::{ConnectionInfo, PushInfo, RedisError};
 use tokio::sync::Notify;
 use tokio::time::sleep;
@@ -35,19 +36,25 @@ pub(crate) struct PrimaryWatch {
     dialer: Dialer,
     connect_timeout: Duration,
     response_timeout: Duration,
-    /// The open connections to primaries.
-    connections: Mutex<Vec<Weak<ConnectionState>>>,
+    watched: Mutex<Watched>,
     epochs: Mutex<Epochs>,
-    /// Whether tasks on the driver's runtime, which is always polled, ask the sentinels.
-    by_driver: AtomicBool,
-    /// Whether tasks on a caller's runtime ask the sentinels. They stop once the driver's tasks
-    /// run.
-    by_caller: AtomicBool,
 }
 
-/// State shared by the polling tasks, of which there is one per sentinel.
+/// One mutex guards both fields, so that no new connection relies on a task that has decided to end.
+#[derive(Debug, Default)]
+struct Watched {
+    /// The connections to primaries.
+    connections: Vec<Weak<ConnectionState>>,
+    /// The task that polls for them. It is gone if its runtime has ended.
+    asking: Weak<Asking>,
+}
+
+/// The task that polls the sentinels. It is one task for all, so that the watch starts and ends as a
+/// whole. If only some sentinels were watched, they could be the ones that miss a failover.
 struct Asking {
     watch: Arc<PrimaryWatch>,
+    /// Whether it runs on the driver's runtime, which is always polled. Such a task replaces one on a
+    /// caller's runtime.
     by_driver: bool,
 }
 
@@ -63,68 +70,77 @@ impl PrimaryWatch {
             dialer,
             connect_timeout,
             response_timeout,
-            connections: Mutex::default(),
+            watched: Mutex::default(),
             epochs: Mutex::default(),
-            by_driver: AtomicBool::new(false),
-            by_caller: AtomicBool::new(false),
         }
     }
 
     /// Asks the sentinels for the primary.
     pub(crate) async fn find(&self) -> StoreResult<FoundServer> {
-        let latest = self.epochs.lock().latest_of_sentinels();
-        let mut found = self.sentinels.find(&self.dialer, self.connect_timeout, latest).await?;
+        let known = self.epochs.lock().known();
+        let mut found = self.sentinels.find(&self.dialer, self.connect_timeout, known).await?;
         self.epochs.lock().agree(&mut found, Clock::Boot.now());
         Ok(found)
     }
 
     /// Watches over `connection` from now on. Must be called on its runtime.
     pub(crate) fn add(self: &Arc<Self>, connection: &Arc<ConnectionState>, by_driver: bool) {
-        {
-            let mut connections = self.connections.lock();
-            let is_open = |connection: &Weak<ConnectionState>| {
-                connection.upgrade().is_some_and(|connection| connection.is_open())
-            };
-            connections.retain(is_open);
-            connections.push(Arc::downgrade(connection));
-        }
-        if !by_driver && self.by_driver.load(Ordering::Relaxed) {
-            return;
-        }
-        // Relaxed: the flag guards no data, it only keeps the tasks from starting twice.
-        if self.flag(by_driver).swap(true, Ordering::Relaxed) {
+        let mut watched = self.watched.lock();
+        watched.forget_closed();
+        watched.connections.push(Arc::downgrade(connection));
+        if watched.asking.upgrade().is_some_and(|running| running.by_driver || !by_driver) {
             return;
         }
         let asking = Arc::new(Asking { watch: Arc::clone(self), by_driver });
-        for sentinel in self.sentinels.sentinels.iter() {
-            tokio::spawn(Arc::clone(&asking).run(sentinel.clone()));
-        }
+        watched.asking = Arc::downgrade(&asking);
+        drop(watched);
+        tokio::spawn(asking.run());
     }
 
-    fn flag(&self, by_driver: bool) -> &AtomicBool {
-        if by_driver { &self.by_driver } else { &self.by_caller }
+    fn connections(&self) -> Vec<Arc<ConnectionState>> {
+        self.watched.lock().connections.iter().filter_map(Weak::upgrade).collect()
     }
+}
 
-    fn open_connections(&self) -> Vec<Arc<ConnectionState>> {
-        let connections = self.connections.lock();
-        connections.iter().filter_map(Weak::upgrade).filter(|state| state.is_open()).collect()
+impl Watched {
+    fn forget_closed(&mut self) {
+        self.connections.retain(|it| it.upgrade().is_some_and(|it| it.is_open()));
     }
 }
 
 impl Asking {
-    async fn run(self: Arc<Self>, sentinel: ConnectionInfo) {
-        while self.is_needed() {
-            self.ask_on(&sentinel).await;
+    async fn run(self: Arc<Self>) {
+        let polling = self.watch.sentinels.sentinels.iter().map(|it| self.keep_asking(it));
+        let needless = async {
+            while self.goes_on() {
+                sleep(INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = needless => {}
+            _ = join_all(polling) => {}
+        }
+    }
+
+    /// Whether this task is still in charge. It steps down if no connection is open.
+    fn goes_on(&self) -> bool {
+        let mut watched = self.watch.watched.lock();
+        watched.forget_closed();
+        if watched.connections.is_empty() {
+            watched.asking = Weak::new();
+        }
+        ptr::eq(watched.asking.as_ptr(), self)
+    }
+
+    async fn keep_asking(&self, sentinel: &ConnectionInfo) {
+        loop {
+            self.ask_on(sentinel).await;
             sleep(INTERVAL).await;
         }
     }
 
-    fn is_needed(&self) -> bool {
-        let superseded = !self.by_driver && self.watch.by_driver.load(Ordering::Relaxed);
-        !superseded && !self.watch.open_connections().is_empty()
-    }
-
-    /// Polls one sentinel until it fails to answer or the watch is no longer needed.
+    /// Polls one sentinel until it fails to answer.
     async fn ask_on(&self, sentinel: &ConnectionInfo) -> Option<()> {
         let watch = &self.watch;
         let announced = Arc::new(Notify::new());
@@ -144,13 +160,13 @@ impl Asking {
         };
         let (mut connection, _io_task) =
             each_trip_within(watch.connect_timeout, pin!(connecting)).await??;
-        while self.is_needed() {
+        loop {
             let asking = ask(&mut connection, &watch.sentinels.service);
             let primary = within(watch.response_timeout, pin!(asking)).await?.ok()??;
             let mut found = watch.sentinels.found(&primary);
             // Record the epoch before closing, so that a reconnect does not go to the old primary.
             watch.epochs.lock().hear(&mut found);
-            for connection in watch.open_connections() {
+            for connection in watch.connections() {
                 connection.close_if_replaced_by(&found);
             }
             tokio::select! {
@@ -158,13 +174,6 @@ impl Asking {
                 () = sleep(INTERVAL) => {}
             }
         }
-        Some(())
-    }
-}
-
-impl Drop for Asking {
-    fn drop(&mut self) {
-        self.watch.flag(self.by_driver).store(false, Ordering::Relaxed);
     }
 }
 

@@ -8,6 +8,20 @@ fn url_of(sentinel: &Proxy) -> String {
     format!("redis-sentinel://{}/orders", sentinel.address())
 }
 
+/// A backend that asks all of `sentinels`, and soon stops waiting for a majority.
+fn backend_of(sentinels: &[Proxy]) -> RedisBackend {
+    let hosts: Vec<_> = sentinels.iter().map(|it| it.address().to_string()).collect();
+    let url = format!("redis-sentinel://{}/orders", hosts.join(","));
+    let mut config = patient(config_from_url(&url).unwrap());
+    config.settings.connect_timeout = 3 * SLACK;
+    RedisBackend::new(config)
+}
+
+fn take_down(proxy: &Proxy) {
+    proxy.refuse();
+    proxy.cut();
+}
+
 fn name_primary(sentinel: &Proxy, primary: &Proxy, epoch: u8) {
     let array = |texts: [&str; 2]| {
         texts.iter().fold("*2".to_owned(), |all, it| format!("{all}\r\n${}\r\n{it}", it.len()))
@@ -76,4 +90,56 @@ async fn sentinel_that_denies_a_command_or_is_silent_is_named_as_the_cause() {
     sentinel.blackhole();
     let silent = RedisBackend::new(config_from_url(&url_of(&sentinel)).unwrap()).open().await;
     assert_fails_for_now(silent, &format!("sentinel at {} did not answer", sentinel.address()));
+}
+
+#[tokio::test]
+async fn every_sentinel_is_watched_again_after_an_outage_during_which_one_was_silent() {
+    let [of_sentinel, server] = [(); 2].map(|()| RedisServer::start());
+    let sentinels = [&of_sentinel, &server, &server].map(|it| Proxy::start(it.address()));
+    let [old, new] = [(); 2].map(|()| Proxy::start(server.address()));
+    sentinels.iter().for_each(|it| name_primary(it, &old, 1));
+    let backend = backend_of(&sentinels);
+    backend.open().await.unwrap();
+    let is_watched = || !of_sentinel.run::<Vec<String>>(&["PUBSUB", "CHANNELS"]).is_empty();
+    eventually("the first sentinel is watched", is_watched).await;
+    let asked = || sentinels[2].requests().iter().filter(|it| it.contains("L MASTER")).count();
+    eventually("the last sentinel is watched", || asked() > 1).await;
+    sentinels[2].heal();
+    let silence = sentinels[2].hold_next_request("SENTINEL");
+    silence.reached().await;
+    old.cut();
+    eventually("the watch ends with the last connection", || !is_watched()).await;
+    // The outage outlasts the pause between two attempts to reach a sentinel.
+    tokio::time::sleep(SLACK).await;
+    let channel = backend.open().await.unwrap();
+
+    name_primary(&sentinels[0], &new, 2);
+
+    eventually("the client leaves the replaced primary", || !channel.is_open()).await;
+}
+
+#[tokio::test]
+async fn older_epoch_needs_a_majority_only_if_it_names_another_primary() {
+    let server = RedisServer::start();
+    for (answering, is_known, is_followed) in [(1, false, false), (1, true, true), (2, false, true)]
+    {
+        let [known, other, sentinels @ ..] = [(); 5].map(|()| Proxy::start(server.address()));
+        sentinels.iter().for_each(|it| name_primary(it, &known, 2));
+        let backend = backend_of(&sentinels);
+        let channel = backend.open().await.unwrap();
+        let named = if is_known { &known } else { &other };
+        sentinels[answering..].iter().for_each(take_down);
+        sentinels[..answering].iter().for_each(|it| name_primary(it, named, 0));
+        known.cut();
+        eventually("the connection ends", || !channel.is_open()).await;
+        let before = named.connections();
+
+        let opened = backend.open().await;
+
+        assert_eq!(named.connections() > before, is_followed, "{answering} answer: {opened:?}");
+        match is_followed {
+            true => drop(opened.unwrap()),
+            false => assert_fails_for_now(opened, "older than the last failover"),
+        }
+    }
 }
