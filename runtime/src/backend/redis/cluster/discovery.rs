@@ -75,7 +75,11 @@ impl State {
             _ => FIRST_PAUSE,
         };
         self.ended_at = now;
-        !matches!(found, Ok(Found::Changes)) && now.since(self.failed_at) < POLL_AFTER_FAILURE
+        !matches!(found, Ok(Found::Changes)) && self.has_failed_recently(now)
+    }
+
+    fn has_failed_recently(&self, now: Timestamp) -> bool {
+        now.since(self.failed_at) < POLL_AFTER_FAILURE
     }
 }
 
@@ -200,7 +204,12 @@ impl Discovery {
             let first = count % primaries.len();
             primaries.rotate_left(first);
         }
-        primaries.sort_by_key(|address| !self.connections.reaches(address));
+        // A routine poll prefers open connections. After a failure, every primary gets its turn: the
+        // nodes in use may be cut off from the others, and then never learn that they were replaced.
+        let has_failed = self.state.lock().has_failed_recently(CLOCK.now());
+        if !has_failed {
+            primaries.sort_by_key(|address| !self.connections.reaches(address));
+        }
         let replicas = topology.as_ref().map_or(&[][..], |known| known.replicas());
         for address in primaries.iter().chain(replicas).chain(&cluster.config().seeds) {
             if !candidates.contains(address) {

@@ -126,6 +126,28 @@ async fn slot_map_that_is_empty_partial_or_late_is_named_as_the_cause() {
     assert_fails_for_now(open(config).await, "did not answer");
 }
 
+/// A node that is cut off from the other nodes refuses requests, and never learns of its successor.
+#[tokio::test]
+async fn client_of_one_shard_learns_from_other_primaries_that_its_node_was_replaced() {
+    let cluster = start();
+    let backend = ClusterBackend::new(config(&cluster, 0));
+    let lock = lock(&cluster.key_at(0, "leader"), "ours");
+    hold(&*backend.open().await.unwrap(), &lock).await;
+    let successor = Proxy::start(cluster.server(0).address());
+    let map = format!("*1\r\n*3\r\n:0\r\n:16383\r\n*2\r\n_\r\n:{}", successor.address().port());
+    for node in [cluster.proxy(1), cluster.proxy(2), &successor] {
+        node.answer_all("CLUSTER SLOTS", &map);
+    }
+
+    cluster.proxy(0).answer_all("EVALSHA", "-CLUSTERDOWN The cluster is down");
+
+    let batch = [Renewal::new(lock, LEASE)];
+    testkit::eventually("the successor renews the lock", 5 * SLACK, async || {
+        backend.open().await.unwrap().renew(&batch).await.is_ok_and(|it| it == [Renewed::Renewed])
+    })
+    .await;
+}
+
 /// The first self-test uses slot 0, since no slot map is known yet. This node redirects it.
 #[tokio::test]
 async fn node_that_cannot_release_is_refused_once_its_slots_are_known() {
