@@ -51,6 +51,26 @@ async fn each_of_several_releases_gets_its_own_answer() {
     );
 }
 
+#[tokio::test]
+async fn writers_that_give_up_in_one_batch_let_in_the_readers_behind_them() {
+    let server = RedisServer::start();
+    let contender = Contender::on(Arc::new(server.backend())).await;
+    // The first release is sent alone, and the other two share a batch.
+    let writers = ["a", "b", "c"].map(|key| lock(key, "writer"));
+    for writer in &writers {
+        hold(contender.channel(), &reader(&writer.key, 1)).await;
+        for waiter in [writer, &reader(&writer.key, 2)] {
+            assert!(matches!(contender.contend(waiter).await, Contended::Queued { .. }));
+        }
+    }
+
+    release_at_once(contender.channel(), &writers).await;
+
+    for writer in &writers {
+        contender.hears(Heard::granted(&reader(&writer.key, 2))).await;
+    }
+}
+
 /// The script frees a batch of ordinary locks in one step. One unusual lock must disable that.
 #[tokio::test]
 async fn one_unusual_release_among_others_gets_its_own_answer() {
