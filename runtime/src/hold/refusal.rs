@@ -346,8 +346,9 @@ fn held_by_another(
 
 /// The advice for a caller that `wanted` a lock which another call of this process has as `held`.
 fn self_deadlock(held: LockKind, wanted: LockKind) -> String {
-    let enter =
-        "wrap this call in guard.scope(..), or its task in LockScope::current().instrument(..)";
+    let enter = "wrap this call in guard.scope(..), or its task in \
+                 LockScope::current().instrument(..); for spawn_blocking or a thread, use \
+                 instrument_blocking(..)";
     let (cause, remedy) = match held {
         LockKind::Exclusive => ("", enter),
         _ if wanted.at_most() < held.at_most() => {

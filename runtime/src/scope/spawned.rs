@@ -1,4 +1,4 @@
-//! Passes the locks of a call chain to a spawned task.
+//! Passes the locks of a call chain to a spawned task or a thread.
 
 use std::fmt;
 use std::future::Future;
@@ -7,6 +7,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use futures_util::FutureExt;
 use pin_project_lite::pin_project;
 
 use super::Scope;
@@ -20,7 +21,8 @@ use crate::observe::telemetry;
 /// The locks around the code that created this. It does not keep them from being released.
 ///
 /// A spawned task does not inherit them: it runs concurrently with its parent, so two tasks would be
-/// inside one lock. Use [`instrument`](Self::instrument) if you want that.
+/// inside one lock. Use [`instrument`](Self::instrument) if you want that, or
+/// [`instrument_blocking`](Self::instrument_blocking) for `spawn_blocking` and threads.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {
@@ -62,6 +64,49 @@ impl LockScope {
         accepted.add_scope(&self.scope);
         let checked = Checked::new(future, Locks::Lent(self.scope));
         Instrumented { checked, holds, permits: Vec::new(), accepted }
+    }
+
+    /// Wraps `work` for `spawn_blocking` or a thread, so that it runs inside this scope's locks.
+    ///
+    /// Cancelling a locked function, as when an HTTP client disconnects, does not stop a thread that the
+    /// function awaits. Without this wrapper, the lock is released while that thread still works. The
+    /// returned closure keeps the locks from this call on, until it returns, panics or is dropped.
+    /// Synchronous locked calls in `work` re-enter those locks, instead of waiting for them.
+    ///
+    /// **Nothing can stop `work` once it has begun.** If a lock is lost, reaches `max_hold`, or is given
+    /// up by `shutdown`, the next holder can start while `work` still runs, and the closure still returns
+    /// `Ok`. So move the [`HeldLock`](crate::HeldLock) into long work, and call its `check` between steps.
+    ///
+    /// # Errors
+    ///
+    /// If a lock has ended before the returned closure is called, `work` does not run. The closure then
+    /// returns an error that says how the lock ended, such as `Lost`, and that is logged.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {
+    /// # fn write_report() {}
+    /// use distlock::tasks::LockScope;
+    /// use distlock::{LockClient, LockKey};
+    ///
+    /// let locks = LockClient::in_memory();
+    /// locks
+    ///     .lock(LockKey::literal("report"))
+    ///     .run(|_| async {
+    ///         let work = LockScope::current().instrument_blocking(write_report);
+    ///         tokio::task::spawn_blocking(work).await.expect("no panic")
+    ///     })
+    ///     .await?
+    /// # }
+    /// ```
+    pub fn instrument_blocking<T, F: FnOnce() -> T>(
+        self,
+        work: F,
+    ) -> impl FnOnce() -> Result<T, LockError> {
+        let work = self.instrument(async { work() });
+        // Not `block_on`, under which tokio's `blocking_send` and `blocking_lock` panic.
+        || work.now_or_never().expect("a future without an `.await` is ready at its first poll")
     }
 }
 

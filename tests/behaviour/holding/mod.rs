@@ -2,6 +2,7 @@
 
 mod acquire;
 mod background;
+mod blocking_work;
 mod cancel;
 mod finishing;
 mod handing_over;
