@@ -52,11 +52,11 @@ impl Store {
         }
         let mut server = Box::new(Server::new());
         if let Some(Rewrite { from, to }) = run.rewrite.clone() {
-            // The rehearsal gets the original. A client that refuses the server would break no rule.
-            let is_rehearsal = "string.find(KEYS[1] or '', ':rehearsal:')";
+            // The self-test gets the original. A client that refuses the server would break no rule.
+            let is_self_test = "string.find(KEYS[1] or '', ':rehearsal:')";
             server.rewrite_scripts(move |text| {
                 let changed = text.contains(&from).then(|| text.replace(&from, &to))?;
-                Some(format!("if {is_rehearsal} then\n{text}\nelse\n{changed}\nend"))
+                Some(format!("if {is_self_test} then\n{text}\nelse\n{changed}\nend"))
             });
         }
         Self::Redis(server, BTreeMap::new())

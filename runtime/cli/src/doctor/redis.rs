@@ -23,7 +23,7 @@ pub(super) async fn check(url: &str) -> Vec<Finding> {
     for server in &servers {
         findings.extend((!is_in_url).then(|| Finding::note("server", server.address())));
         findings.extend(check_server(server, &scheme).await);
-        findings.push(rehearsal(server).await);
+        findings.push(self_test(server).await);
     }
     findings.extend(partitions(&scheme));
     findings
@@ -41,8 +41,8 @@ fn partitions(scheme: &str) -> Option<Finding> {
         .then(|| Finding::note("partitions", text).remedy(advice))
 }
 
-async fn rehearsal(server: &ExaminedServer) -> Finding {
-    match server.rehearse().await {
+async fn self_test(server: &ExaminedServer) -> Finding {
+    match server.run_self_test().await {
         Ok(Some(found)) => Finding::right("rehearsal", found),
         Ok(None) => Finding::note(
             "rehearsal",

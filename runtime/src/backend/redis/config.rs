@@ -34,7 +34,7 @@ pub(crate) struct RedisConfig {
     pub(crate) names: Arc<[String]>,
     pub(crate) settings: ConnectionSettings,
     pub(crate) format: LockFormat,
-    /// Whether the URL vouches that scripts are atomic, which no rehearsal can show.
+    /// Whether the URL vouches that scripts are atomic, which no self-test can show.
     pub(crate) has_atomic_scripts: bool,
 }
 

@@ -51,7 +51,7 @@ impl ExaminedServer {
 
     /// Connects as a client does, and says what its self-test found. `None` if that could not take
     /// a lock.
-    pub async fn rehearse(&self) -> Result<Option<String>, String> {
+    pub async fn run_self_test(&self) -> Result<Option<String>, String> {
         let (server, owner) = (&self.server, Arc::new(Reporter::default()));
         let opened = open(server, owner, &["distlock:doctor"]).await;
         let hears = opened.map_err(|error| error.to_string())?.state().is_subscribed();

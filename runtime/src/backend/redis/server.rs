@@ -52,17 +52,17 @@ pub(crate) struct Server {
     pub(crate) recent_releases: RecentReleases,
 }
 
-/// What the latest rehearsal has shown.
+/// What the latest self-test has shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Trust {
     /// The server keeps a lock, and `SET` with `NX` and `GET` takes one or names its holder.
     Command,
     /// It keeps a lock that a script has taken.
     Script,
-    /// Nothing: the key of the rehearsal did not reach a server. Scripts take the locks.
+    /// Nothing: the key of the self-test did not reach a server. Scripts take the locks.
     Unproven,
     /// There is no result yet, so nothing may be granted.
-    Untried,
+    Untested,
     /// It has answered wrongly, so nothing may be granted before it has passed twice.
     Doubted,
 }
@@ -130,7 +130,7 @@ impl Server {
             other_holders: OtherHolders::default(),
             version: Mutex::default(),
             old: AtomicBool::new(false),
-            trust: AtomicU8::new(Trust::Untried as u8),
+            trust: AtomicU8::new(Trust::Untested as u8),
             slot: AtomicU16::new(0),
             facts: AtomicU16::new(0),
             permissions_at: Mutex::default(),
@@ -168,7 +168,7 @@ impl Server {
         if *version != greeting.version {
             version.clone_from(&greeting.version);
             self.old.store(greeting.is_old, Ordering::Relaxed);
-            self.note_trust(Trust::Untried);
+            self.note_trust(Trust::Untested);
         }
     }
 
@@ -180,24 +180,24 @@ impl Server {
         self.trust.store(trust as u8, Ordering::Relaxed);
     }
 
-    /// Whether a rehearsal must come before the next grant.
-    pub(crate) fn is_untried(&self) -> bool {
+    /// Whether a self-test must come before the next grant.
+    pub(crate) fn needs_self_test(&self) -> bool {
         let trust = self.trust.load(Ordering::Relaxed);
-        (trust == Trust::Untried as u8 || trust == Trust::Doubted as u8)
+        (trust == Trust::Untested as u8 || trust == Trust::Doubted as u8)
             && !self.config.settings.is_read_only
     }
 
-    /// The slot for a rehearsal, if this is a node of a cluster.
+    /// The slot for a self-test, if this is a node of a cluster.
     pub(crate) fn slot(&self) -> Option<u16> {
         self.is_routed.then(|| self.slot.load(Ordering::Relaxed))
     }
 
-    /// Takes the slot from a new topology, by which a rehearsal that was redirected may succeed.
+    /// Takes the slot from a new topology, by which a self-test that was redirected may succeed.
     #[cfg(feature = "cluster")]
     pub(crate) fn note_slot(&self, slot: Option<u16>) {
         self.slot.store(slot.unwrap_or_default(), Ordering::Relaxed);
         if self.trusts(Trust::Unproven) {
-            self.note_trust(Trust::Untried);
+            self.note_trust(Trust::Untested);
         }
     }
 

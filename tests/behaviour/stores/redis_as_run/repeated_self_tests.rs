@@ -1,4 +1,4 @@
-//! A rehearsal is repeated after a mishap, but not for each caller.
+//! A self-test is repeated after a mishap, but not for each caller.
 
 use std::sync::{Arc, Mutex};
 
@@ -13,8 +13,8 @@ const RENEWED: &str = "*1\r\n:1";
 const GONE: &str = "*1\r\n:2";
 const NO_ROUTE: &str = "-no upstream host";
 
-/// Answers the renewals of the first rehearsals with `replies`. Returns its URL, and a function that
-/// counts the keys of all rehearsals.
+/// Answers the renewals of the first self-tests with `replies`. Returns its URL, and a function that
+/// counts the keys of all self-tests.
 fn answering(
     server: &RedisServer,
     replies: Vec<&'static str>,
@@ -33,7 +33,7 @@ fn answering(
     (proxy.url(), move || keys.lock().unwrap().len())
 }
 
-fn rehearsals_at(proxy: &Proxy) -> usize {
+fn self_tests_at(proxy: &Proxy) -> usize {
     proxy.requests().iter().filter(|it| it.starts_with("DEL") && it.contains(":rehearsal:")).count()
 }
 
@@ -41,12 +41,12 @@ fn rehearsals_at(proxy: &Proxy) -> usize {
 async fn server_is_admitted_if_two_self_tests_pass_after_a_mishap() {
     let server = RedisServer::start();
     for reply in [GONE, NO_ROUTE, "-ERR in the words of an unknown proxy"] {
-        let (url, rehearsals) = answering(&server, vec![reply]);
+        let (url, self_tests) = answering(&server, vec![reply]);
 
         let locks = patient(url).wait(LONG).connect().await.unwrap();
 
         locks.on("stock").acquire().await.unwrap().release().await.unwrap();
-        assert_eq!(rehearsals(), 3, "{reply}");
+        assert_eq!(self_tests(), 3, "{reply}");
     }
 }
 
@@ -86,12 +86,12 @@ async fn routing_errors_in_several_self_tests_are_retried() {
         "-CLUSTERDOWN The cluster is down",
         "-MOVED 1 other.invalid:6379",
     ] {
-        let (url, rehearsals) = answering(&server, [vec![GONE], vec![reply; 6]].concat());
+        let (url, self_tests) = answering(&server, [vec![GONE], vec![reply; 6]].concat());
 
         let locks = patient(url).wait(LONG).connect().await.unwrap();
 
         locks.on("stock").acquire().await.unwrap().release().await.unwrap();
-        assert!(rehearsals() >= 9, "{reply}: a lock was granted before two rehearsals had passed");
+        assert!(self_tests() >= 9, "{reply}: a lock was granted before two self-tests had passed");
     }
 }
 
@@ -158,12 +158,12 @@ async fn callers_share_one_self_test_which_outlives_the_first_of_them() {
     let locks = patient(proxy.url()).wait(LONG).lease(LONG).connect().await.unwrap();
     server.run::<()>(&["CONFIG", "SET", "min-replicas-to-write", "0"]);
     proxy.include_self_test();
-    let (before, gate) = (rehearsals_at(&proxy), proxy.hold_next_reply("DEL"));
+    let (before, gate) = (self_tests_at(&proxy), proxy.hold_next_reply("DEL"));
     let keys: Vec<_> = (0..50).map(|number| format!("stock:{number}")).collect();
     let mut calls: Vec<_> = keys.iter().map(|key| Box::pin(locks.on(key).acquire())).collect();
     tokio::select! {
-        _ = join_all(&mut calls) => panic!("the calls have ended before the rehearsal"),
-        () = eventually("it rehearses", LONG, async || rehearsals_at(&proxy) > before) => {}
+        _ = join_all(&mut calls) => panic!("the calls have ended before the self-test"),
+        () = eventually("it runs a self-test", LONG, async || self_tests_at(&proxy) > before) => {}
     }
 
     drop(calls.remove(0));
@@ -172,7 +172,7 @@ async fn callers_share_one_self_test_which_outlives_the_first_of_them() {
     for guard in join_all(calls).await {
         guard.unwrap().release().await.unwrap();
     }
-    assert_eq!(rehearsals_at(&proxy), before + 1);
+    assert_eq!(self_tests_at(&proxy), before + 1);
 }
 
 #[tokio::test]
@@ -182,7 +182,7 @@ async fn shard_that_redirects_the_self_test_is_not_tried_for_each_acquire() {
     let in_lowest_slot = keys.find(|key| cluster.slot(key) == 0).unwrap();
     let _moving = cluster.begin_to_move(&in_lowest_slot, 0, 1);
     let locks = patient(cluster.url()).wait(LONG).lease(LONG).connect().await.unwrap();
-    let before = rehearsals_at(cluster.proxy(0));
+    let before = self_tests_at(cluster.proxy(0));
 
     for _ in 0..30 {
         let key = cluster.key_at(0, "stock");
@@ -190,6 +190,6 @@ async fn shard_that_redirects_the_self_test_is_not_tried_for_each_acquire() {
     }
 
     // Once, and twice more for each of the client's three connections that was still opening.
-    let rehearsals = rehearsals_at(cluster.proxy(0)) - before;
-    assert!((1..=7).contains(&rehearsals), "{rehearsals}");
+    let self_tests = self_tests_at(cluster.proxy(0)) - before;
+    assert!((1..=7).contains(&self_tests), "{self_tests}");
 }

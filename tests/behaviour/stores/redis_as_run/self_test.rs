@@ -101,9 +101,9 @@ async fn routing_error_in_the_self_test_does_not_prevent_locking() {
         let is_dead = AtomicBool::new(false);
         let proxy = Imitation::of_requests(server.address(), move |words| {
             let has = |text| words.iter().any(|word| word.contains(text));
-            let is_rehearsed = has("distlock:") && has(":rehearsal:");
-            is_dead.fetch_or(is_rehearsed && has(from_word), Ordering::SeqCst);
-            (is_rehearsed && is_dead.load(Ordering::SeqCst)).then(|| reply.to_owned())
+            let is_self_test = has("distlock:") && has(":rehearsal:");
+            is_dead.fetch_or(is_self_test && has(from_word), Ordering::SeqCst);
+            (is_self_test && is_dead.load(Ordering::SeqCst)).then(|| reply.to_owned())
         });
         assert_exclusive(&proxy.url()).await;
     }
@@ -126,7 +126,7 @@ const NO_NEW_LOCKS: [[&str; 3]; 2] = [["maxmemory", "1", "0"], ["min-replicas-to
 
 #[tokio::test]
 async fn holder_reconnects_to_a_full_server_and_renews_and_releases() {
-    // Without `HELLO`, each connection rehearses.
+    // Without `HELLO`, each connection runs a self-test.
     let reconnect = async |arguments: &[&str]| {
         let server = RedisServer::with_arguments(arguments);
         let proxy = Proxy::start(server.address());

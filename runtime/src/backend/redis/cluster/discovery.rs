@@ -189,7 +189,7 @@ impl Discovery {
         let layout = cluster.ask_any(self.candidates(hint, count), ask).await?;
         let found = if cluster.update(layout) { Found::Changes } else { Found::Nothing };
         if is_first {
-            self.connections.rehearse().await?;
+            self.connections.run_self_test().await?;
         }
         Ok(found)
     }

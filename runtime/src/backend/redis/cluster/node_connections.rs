@@ -121,13 +121,13 @@ impl NodeConnections {
         drop(self.cluster.ask_any(topology.primaries().to_vec(), open).await);
     }
 
-    /// Tries the nodes that were reached before their slots were known. Fails only if one is
+    /// Tests the nodes that were reached before their slots were known. Fails only if one is
     /// refused: any other failure is left to its first grant.
-    pub(super) async fn rehearse(&self) -> StoreResult<()> {
+    pub(super) async fn run_self_test(&self) -> StoreResult<()> {
         for (node, connection) in self.pool.opened() {
             if node.purpose == Purpose::Requests
-                && connection.server.is_untried()
-                && let Ok(Verdict::Refused(error)) = connection.rehearse(Trust::Untried).await
+                && connection.server.needs_self_test()
+                && let Ok(Verdict::Refused(error)) = connection.run_self_test(Trust::Untested).await
             {
                 return Err(error);
             }

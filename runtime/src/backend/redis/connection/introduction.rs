@@ -1,5 +1,5 @@
 //! The first requests on a connection: the database, the server's version and role, the scripts,
-//! the user's permissions, the settings that matter to locks, and the rehearsal.
+//! the user's permissions, the settings that matter to locks, and the self-test.
 //!
 //! They take one round trip. A reply that says "not now" fails the attempt, so that the questions
 //! are asked again; any other refusal of a question that locks can do without is passed over.
@@ -38,7 +38,7 @@ struct Questions {
     sharding: Range<usize>,
     replicas: Range<usize>,
     eviction: Range<usize>,
-    rehearsal: Range<usize>,
+    self_test: Range<usize>,
 }
 
 /// The replies to [`Questions`].
@@ -76,8 +76,8 @@ pub(super) async fn introduce(
         return Ok(ServerRole::Replica);
     }
     // After the permissions, whose error names all that is missing.
-    if let replies @ [_, ..] = answers.to(&answers.asked.rehearsal) {
-        finish_rehearsal(server, &dialed.redis, replies, address).await?;
+    if let replies @ [_, ..] = answers.to(&answers.asked.self_test) {
+        finish_self_test(server, &dialed.redis, replies, address).await?;
     }
     Ok(ServerRole::Primary)
 }
@@ -186,7 +186,7 @@ async fn check_permissions(
 }
 
 /// Fails only if the server is refused: holders need the connection even while it grants nothing.
-async fn finish_rehearsal(
+async fn finish_self_test(
     server: &Server,
     redis: &MultiplexedConnection,
     replies: &[Value],
@@ -197,7 +197,7 @@ async fn finish_rehearsal(
         replies.map_err(|error| error::explain(&error, address))
     };
     // The slots of a node may not be known yet.
-    let if_unproven = if server.is_routed { Trust::Untried } else { Trust::Unproven };
+    let if_unproven = if server.is_routed { Trust::Untested } else { Trust::Unproven };
     match self_test::judge(server, address, if_unproven, Some(replies.to_vec()), send).await? {
         Verdict::Refused(error) => Err(error),
         Verdict::Admitted | Verdict::Postponed(_) | Verdict::Undecided(_) => Ok(()),
@@ -236,8 +236,8 @@ impl Questions {
         if takes_any && !server.is(Fact::AskedForEviction) {
             asked.eviction = asked.add([redis::cmd("INFO").arg("memory").take()]);
         }
-        if is_first && !server.config.settings.is_read_only || server.is_untried() {
-            asked.rehearsal = asked.add(self_test::questions(server));
+        if is_first && !server.config.settings.is_read_only || server.needs_self_test() {
+            asked.self_test = asked.add(self_test::questions(server));
         }
         asked
     }

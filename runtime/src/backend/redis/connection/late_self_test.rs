@@ -1,4 +1,4 @@
-//! Rehearses on an open connection, if the server could not be tried when that was opened.
+//! Runs the self-test on an open connection, if the server could not be tested when that was opened.
 
 use futures_util::FutureExt;
 use futures_util::future::{Shared, WeakShared};
@@ -14,7 +14,7 @@ use crate::util::task;
 
 impl Connection {
     /// A refusal closes the connection, so that the next one is refused too.
-    pub(crate) async fn rehearse(&self, if_unproven: Trust) -> StoreResult<Verdict> {
+    pub(crate) async fn run_self_test(&self, if_unproven: Trust) -> StoreResult<Verdict> {
         let send = |all: Pipeline| async move { self.pipelined(&all, Role::Harmless).await };
         let verdict =
             self_test::judge(&self.server, self.address(), if_unproven, None, send).await?;
@@ -25,9 +25,9 @@ impl Connection {
     }
 
     /// Withholds a reply that may be a grant until the server has passed. Concurrent requests share
-    /// one rehearsal, which a task completes even if they are all dropped.
-    pub(super) fn rehearse_before_grant(&self) -> Shared<BoxFuture<StoreResult<()>>> {
-        let mut latest = self.rehearsal.lock();
+    /// one self-test, which a task completes even if they are all dropped.
+    pub(super) fn self_test_before_grant(&self) -> Shared<BoxFuture<StoreResult<()>>> {
+        let mut latest = self.self_test.lock();
         let known = latest.as_ref().and_then(WeakShared::upgrade);
         if let Some(running) = known.filter(|known| known.peek().is_none()) {
             return running;
@@ -45,11 +45,11 @@ impl Connection {
     /// The requests went first, so that they kept their places in the order. So an error must say
     /// that they may have taken effect.
     async fn admit(&self) -> StoreResult<()> {
-        // Another thread may just have finished a rehearsal.
-        if !self.server.is_untried() {
+        // Another thread may just have finished a self-test.
+        if !self.server.needs_self_test() {
             return Ok(());
         }
-        match self.rehearse(Trust::Unproven).await? {
+        match self.run_self_test(Trust::Unproven).await? {
             Verdict::Admitted => Ok(()),
             Verdict::Postponed(error) => Err(StoreError::declined(self.failed(&error).message)),
             Verdict::Refused(error) | Verdict::Undecided(error) => {

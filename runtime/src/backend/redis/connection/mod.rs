@@ -10,6 +10,23 @@
 //! - A connection that is silent or leads to a former primary is given up, and the client is told
 //!   so that it verifies its locks. The manager keeps both kinds, and the Sentinel client asks
 //!   once.
+//!
+//! # The files, in the order of connecting
+//!
+//! [`open`] runs steps 1 to 4, and [`failure`] explains their errors.
+//!
+//! 1. [`socket`] opens a socket, which `tls` may encrypt.
+//! 2. [`dial`] authenticates, and starts the [`io_task`] that writes requests and reads replies.
+//! 3. [`introduction`] sends the first requests. They ask for the server's version and role
+//!    ([`greeting`]), the user's [`permissions`], and whether a proxy does [`sharding`]. They also run
+//!    the [`self_test`], which takes a lock to check the server. If that gives no result yet,
+//!    [`late_self_test`] repeats it before the first grant.
+//! 4. For the driver, [`subscription`] opens a second socket, the [`subscriber`], concurrently with
+//!    steps 1 to 3. [`heartbeat`] keeps both sockets from being idle.
+//! 5. This file sends the requests. [`in_flight`] times them out, and [`demotion`] notices that the
+//!    server has become a replica.
+//! 6. [`state`] records that the connection has ended. If it was silent, [`abandoned`] resets its
+//!    socket later.
 
 use std::fmt;
 use std::future::{Future, poll_fn};
@@ -63,8 +80,8 @@ pub(crate) struct Connection {
     dialect: Dialect,
     /// When the server first refused a request because it takes no writes at all.
     refusing_since: OnceLock<Timestamp>,
-    /// The latest rehearsal for which grants were withheld.
-    rehearsal: Mutex<Option<WeakShared<BoxFuture<StoreResult<()>>>>>,
+    /// The latest self-test for which grants were withheld.
+    self_test: Mutex<Option<WeakShared<BoxFuture<StoreResult<()>>>>>,
     this: Weak<Self>,
     state: Arc<ConnectionState>,
     pub(crate) server: Arc<Server>,
@@ -139,8 +156,8 @@ impl Connection {
             Err(error) => Box::pin(self.fall_back(request, mode, error, pending)).await,
             reply => self.finish(pending, reply),
         }?;
-        if request.role == Role::Takes && self.server.is_untried() && !request.transfers() {
-            self.rehearse_before_grant().await?;
+        if request.role == Role::Takes && self.server.needs_self_test() && !request.transfers() {
+            self.self_test_before_grant().await?;
         }
         Ok(reply)
     }
@@ -168,8 +185,8 @@ impl Connection {
         role: Role,
     ) -> StoreResult<Vec<Value>> {
         let replies = self.pipelined(pipeline, role).await?;
-        if role == Role::Takes && self.server.is_untried() {
-            self.rehearse_before_grant().await?;
+        if role == Role::Takes && self.server.needs_self_test() {
+            self.self_test_before_grant().await?;
         }
         Ok(replies)
     }

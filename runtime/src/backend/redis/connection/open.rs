@@ -118,7 +118,7 @@ async fn attempt(
         io_task,
         dialect,
         refusing_since: OnceLock::new(),
-        rehearsal: Mutex::default(),
+        self_test: Mutex::default(),
         this: Weak::clone(this),
         state,
         server: Arc::clone(server),

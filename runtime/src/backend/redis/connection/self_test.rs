@@ -1,4 +1,4 @@
-//! The self-test, or *rehearsal*: tries a lock on a server, before the server is trusted with one.
+//! The self-test tries a lock on a server, before the server is trusted with one.
 //!
 //! The real commands and scripts take a random key, try it as a second owner, renew it and release
 //! it, in one round trip. A flush or a failover in between makes a healthy server answer wrongly, and
@@ -26,14 +26,14 @@ use crate::backend::redis::server::{Fact, Server, Trust};
 use crate::backend::{Lock, Renewal, StoreError, StoreResult};
 use crate::util::random;
 
-/// What a rehearsal means for the request or connection that waits for it.
+/// What a self-test means for the request or connection that waits for it.
 #[derive(Debug)]
 pub(crate) enum Verdict {
     /// Nothing speaks against the server.
     Admitted,
-    /// The server takes no new lock for the time being, and must be tried again.
+    /// The server takes no new lock for the time being, and must be tested again.
     Postponed(RedisError),
-    /// It has answered wrongly, and routing errors hide whether it still does. It must be tried again.
+    /// It has answered wrongly, and routing errors hide whether it still does. It must be tested again.
     Undecided(StoreError),
     Refused(StoreError),
 }
@@ -42,6 +42,7 @@ pub(crate) enum Verdict {
 /// to one says why.
 pub(super) fn questions(server: &Server) -> Vec<Cmd> {
     let tag = server.slot().map(|slot| format!("{{{}}}:", NUMBERS[usize::from(slot)]));
+    // The key's name is part of the stored format.
     let key = format!("distlock:{}rehearsal:{:016x}", tag.unwrap_or_default(), random::draw());
     let [first, second] = [FIRST, SECOND].map(|owner| Lock::new(key.as_str().into(), owner.into()));
     let (owners, format) = ([&first, &second], server.config.format);
@@ -71,7 +72,7 @@ pub(super) fn questions(server: &Server) -> Vec<Cmd> {
 }
 
 /// Judges the `replies` to the [`questions`], and records in `server` how far it is trusted: as
-/// `if_unproven`, if no key was taken. `send` carries further rehearsals, and the first if there are
+/// `if_unproven`, if no key was taken. `send` carries further self-tests, and the first if there are
 /// no replies yet.
 pub(super) async fn judge<F: Future<Output = StoreResult<Vec<Value>>>>(
     server: &Server,
@@ -89,7 +90,7 @@ pub(super) async fn judge<F: Future<Output = StoreResult<Vec<Value>>>>(
         let errors = || replies.iter().filter_map(error::in_reply);
         let is_doubted = has_failed || server.trusts(Trust::Doubted);
         if let Some(error) = errors().find(is_for_now) {
-            server.note_trust(if is_doubted { Trust::Doubted } else { Trust::Untried });
+            server.note_trust(if is_doubted { Trust::Doubted } else { Trust::Untested });
             return Ok(Verdict::Postponed(error));
         }
         match trust_in(&replies) {

@@ -166,7 +166,7 @@ fn new_slot_map_repeats_only_a_self_test_that_has_proved_nothing() {
     for (trust, is_repeated) in [(Trust::Unproven, true), (Trust::Command, false)] {
         node.note_trust(trust);
         node.note_slot(Some(7));
-        assert_eq!(node.is_untried(), is_repeated);
+        assert_eq!(node.needs_self_test(), is_repeated);
     }
 }
 
