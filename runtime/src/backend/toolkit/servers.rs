@@ -6,10 +6,11 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use socket2::{SockRef, TcpKeepalive};
+use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
+use super::keepalive::probe_every;
 use super::lookup::lookup;
 use super::race::{first_address, race};
 #[cfg(feature = "rustls")]
@@ -188,7 +189,7 @@ pub(crate) fn refuse_parameters(url: &StoreUrl) -> Result<(), String> {
 async fn dial(address: SocketAddr) -> io::Result<TcpStream> {
     let stream = TcpStream::connect(address).await?;
     stream.set_nodelay(true)?;
-    SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(PROBE_IDLE_AFTER))?;
+    SockRef::from(&stream).set_tcp_keepalive(&probe_every(KEEPALIVE))?;
     Ok(stream)
 }
 
@@ -196,5 +197,4 @@ fn unreachable(store: &str, host: &Host, error: &io::Error) -> StoreError {
     StoreError::unavailable(format!("cannot connect to {store} at {host}: {error}"))
 }
 
-/// TCP's own probes keep firewalls and load balancers from forgetting an idle connection.
-const PROBE_IDLE_AFTER: Duration = Duration::from_secs(30);
+const KEEPALIVE: Duration = Duration::from_secs(30);
