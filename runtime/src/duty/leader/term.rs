@@ -14,8 +14,9 @@ pub struct Term {
 }
 
 impl Term {
-    /// The number of this term: the [fencing token](crate::guide::fencing) of the lock, which is
-    /// greater than that of every earlier term.
+    /// The number of this term: the [fencing token](crate::guide::fencing) of the lock, which grows
+    /// from term to term. Two Redis primaries can give two leaders the same token, so
+    /// [stamp rows](crate::guide::fencing#a-leader) with both the token and the [`owner`](HeldLock::owner).
     #[must_use]
     pub fn token(&self) -> FencingToken {
         self.token

@@ -44,7 +44,7 @@ async fn each_deploy_excludes_the_one_before(store: Store) {
         for other in [&only_old, &only_new] {
             assert!(tokio::spawn(other.lock(&key).try_acquire()).await.unwrap().unwrap().is_none());
         }
-        (in_old, in_new)
+        (in_old.fencing_token().await.unwrap(), in_new.fencing_token().await.unwrap())
     })
     .await
     .unwrap();
