@@ -18,8 +18,8 @@ use crate::scope::locked_function::Checked;
 ///
 /// Nothing stops code that continues after the lock is lost: check [`is_lost`](HeldLock::is_lost), or
 /// run the code by [`scope`](Self::scope), by [`run`](crate::LockRequest::run) or under the
-/// attribute, which drop it. These react only to a known loss, and do not ask the store, so they
-/// [do not rule out a second holder](crate::guide::guarantees#not-guaranteed).
+/// attribute, which drop it. All of these react only to a known loss, and do not ask the store, so
+/// they [do not rule out a second holder](crate::guide::guarantees#not-guaranteed).
 ///
 /// If you drop a guard as `main` ends, also through `?`, the process can exit before the release is
 /// sent. The key then stays locked until its lease ends. Use [`run`](crate::LockRequest::run), or

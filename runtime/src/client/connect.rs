@@ -71,8 +71,8 @@ async fn connect_caller(state: &ClientState, wait: Duration) -> Result<(), LockE
     }
 }
 
-/// The store's own error names at most `connect_timeout`. Raising that alone does not help if `wait`
-/// ends first, as it does with a slow DNS lookup.
+/// Adds the advice to raise `wait`. The store's own error may mention `connect_timeout`, but
+/// raising that alone does not help if `wait` ends first, as it does with a slow DNS lookup.
 fn name_wait(error: LockError, wait: Duration) -> LockError {
     error.continued(&format!("; if connecting needs more time, raise `wait`, which is {wait:?}"))
 }

@@ -152,9 +152,9 @@ impl LockClient {
     /// The call can still hold earlier keys while it waits if it needs two contended keys, or if
     /// only other processes want the key.
     ///
-    /// Once a call that may wait has one key, it tries the remaining keys concurrently. After two
-    /// busy keys, it takes the rest one by one, which costs a round trip for each. A try-lock
-    /// (`try_acquire`, or `wait = "0s"`) always takes its keys one by one.
+    /// Once a call that may wait has one key, it tries the remaining keys concurrently. After it
+    /// has found two keys busy, it takes the rest one by one, which costs a round trip for each. A
+    /// try-lock (`try_acquire`, or `wait = "0s"`) always takes its keys one by one.
     ///
     /// # Hundreds of keys or more
     ///

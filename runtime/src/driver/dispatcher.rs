@@ -188,7 +188,8 @@ impl Dispatcher {
         if matches!(reply, Ok(Released::Taken))
             && client.table().releases.wakes_next(due.id)
             // A cluster's channel closes when its connection to any node ends, and reopens immediately.
-            // Wait only briefly, because `shutdown` counts this release as unanswered until it is noted.
+            // Wait only briefly, because `shutdown` counts this release as unanswered until
+            // `note_release` below has run.
             && let Ok(Ok(channel)) = timeout(ANSWERED_WITHIN, self.channel.get(client)).await
         {
             // The contenders behind this owner do not know when the lock ends, so wake them. If that

@@ -249,8 +249,8 @@ impl LockLayer {
     /// them.
     ///
     /// Inside axum's `nest`, the condition sees the path without its prefix. So in a router that is
-    /// nested at `/api`, a test for `/api/orders` never holds, and **no request is locked**. Test for
-    /// `/orders` instead.
+    /// nested at `/api`, a test for `/api/orders` is never true, and **no request is locked**. Test
+    /// for `/orders` instead.
     ///
     /// Defaults to all requests.
     ///
@@ -367,8 +367,9 @@ impl LockLayer {
     /// `max_body_size`.
     ///
     /// If an upload breaks off, the layer still takes the lock, and passes the body's error on. Such
-    /// a request uses up `min_hold`, even if an extractor rejects it and the handler never runs. To
-    /// avoid that, lock the handler with the attribute instead, which runs after the extractors.
+    /// a request keeps the key locked for `min_hold`, even if an extractor rejects it and the
+    /// handler never runs. To avoid that, lock the handler with the attribute instead, which runs
+    /// after the extractors.
     ///
     /// **Call it last**, as in `.wait(..).buffered()`: the result has only the setters for the body.
     pub fn buffered(self) -> BufferedLockLayer {

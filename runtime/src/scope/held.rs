@@ -256,8 +256,8 @@ impl HeldLock {
 
     /// Fails if the lock is known to be lost. Call it between the steps of your work, to stop early.
     ///
-    /// It does not ask the store. If the store has lost the lock, it can return `Ok` beside a second
-    /// holder, so your database must still
+    /// It does not ask the store. If the store has lost the lock, this method can return `Ok` while
+    /// a second holder runs, so your database must still
     /// [reject late writes](crate::guide::guarantees#not-guaranteed).
     ///
     /// # Errors

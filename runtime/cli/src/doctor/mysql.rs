@@ -192,7 +192,7 @@ impl Settings {
         );
         let advice = "accept that risk, or configure max_connect_errors = 4294967295, with which \
                       the server no longer blocks any host for interrupted handshakes";
-        // The server counts them in its cache of host names.
+        // The server counts interrupted handshakes in its cache of host names.
         let is_counting = self.is_on("host_cache_size") && !self.is_on("skip_name_resolve");
         (is_counting && limit < u64::from(u32::MAX))
             .then(|| Finding::note("hosts", text).server_setting(advice))

@@ -44,7 +44,8 @@ fn missing(text: &str) -> Finding {
     )
 }
 
-/// How many standbys a commit waits for: the number in `[FIRST | ANY] 2 (a, b)`, or one of a plain list.
+/// How many standbys a commit waits for: the number in `[FIRST | ANY] 2 (a, b)`, or 1 if the
+/// setting is only a list of names.
 const NEEDED: &str = "SELECT CASE WHEN setting = '' THEN '0' ELSE coalesce(substring(lower(setting) \
     FROM '^[[:space:]]*(?:first|any)?[[:space:]]*([0-9]+)[[:space:]]*[(]'), '1') END \
     FROM current_setting('synchronous_standby_names') AS setting";

@@ -98,8 +98,9 @@ async fn authenticate(config: &MysqlConfig) -> StoreResult<Conn> {
         server = server.user(user).pass(Some(password));
     }
     // After `max_connect_errors` handshakes that we break off, the server blocks every program on
-    // this host. So pause if we would do it again, as for a certificate. The server's own refusals
-    // do not count. Relaxed: only this task uses the flag.
+    // this host. So back off if the next handshake would end the same way, as when we refuse the
+    // certificate. The server does not count the logins that it refuses itself. Relaxed: only this
+    // task uses the flag.
     let has_refused_server = AtomicBool::new(false);
     let on_error = |error: Error| {
         let explained = explain(&error, config);

@@ -192,7 +192,8 @@ impl Server {
         self.is_routed.then(|| self.slot.load(Ordering::Relaxed))
     }
 
-    /// Takes the slot from a new topology, by which a self-test that was redirected may succeed.
+    /// Stores this node's slot from a new topology. A self-test that was redirected is then
+    /// repeated, because it may succeed with this slot.
     #[cfg(feature = "cluster")]
     pub(crate) fn note_slot(&self, slot: Option<u16>) {
         self.slot.store(slot.unwrap_or_default(), Ordering::Relaxed);

@@ -69,7 +69,7 @@ pub(super) fn read_set(reply: Value, connection: &Connection) -> StoreResult<Acq
 
 pub(super) fn set_failed(error: &RedisError, connection: &Connection) -> StoreError {
     if error::is_syntax_error(error) {
-        // A proxy has led to an older server than in the self-test.
+        // A proxy has routed this request to an older Redis than the one that passed the self-test.
         connection.server.note_trust(Trust::Script);
     }
     connection.failed(error)

@@ -180,7 +180,8 @@ impl Subscriptions {
             if !self.connections.reaches(address) {
                 return NoSubscription::Store(error);
             }
-            // No shorter first pause: waiters wait for each attempt, which can take a whole timeout.
+            // Use the longest pause from the first failure on. Here, each attempt to connect delays
+            // the waiters, and can take a whole timeout.
             let retry_at = CLOCK.now() + LONGEST_RETRY_PAUSE;
             let is_new = self.full.lock().insert(address.clone(), retry_at).is_none();
             if is_new {

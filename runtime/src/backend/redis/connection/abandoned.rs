@@ -18,7 +18,7 @@ use socket2::Socket;
 use crate::util::clock::Timestamp;
 use crate::util::mutex::Mutex;
 
-/// The sockets that were abandoned as silent since TCP last connected.
+/// The silent sockets that were abandoned since the latest TCP connection was opened.
 ///
 /// Each new connection empties the list. So it never has more sockets than were open at one time,
 /// however long an outage lasts.
@@ -45,15 +45,17 @@ impl AbandonedSockets {
         }
     }
 
-    /// Takes care of a `socket` to `server` that was found silent at `silent_at`. The caller is about
-    /// to close it. If a system call fails here, that remains an ordinary close.
+    /// Arranges the reset of a `socket` to `server`, which was found silent at `silent_at`, and
+    /// which the caller is about to close. If a system call fails here, the socket gets an ordinary
+    /// close.
     pub(super) fn add(&self, socket: &Socket, server: &str, silent_at: Timestamp) {
         let mut reached = self.0.lock();
         let Some(reached) = reached.as_mut().filter(|it| it.server == server) else { return };
         if reached.at > silent_at {
             reset_on_close(socket);
         } else if socket.shutdown(Shutdown::Both).is_ok() {
-            // To the server, the shutdown looks like the close that our duplicate now postpones.
+            // A duplicate keeps the socket open for the later reset. Because of the shutdown, the
+            // server still sees an ordinary close.
             reached.abandoned.extend(socket.try_clone());
         }
     }

@@ -45,8 +45,9 @@ pub(super) type Socket = Pin<Box<dyn AsyncStream + Send>>;
 
 /// The socket for a connection's requests.
 ///
-/// It notes its reads, because the `redis` crate drops the reply to a cancelled request unseen. If the
-/// connection has fallen silent, its drop passes the socket to [`AbandonedSockets`].
+/// It records each read as a sign that the server answers. Watching replies is not enough, because
+/// the `redis` crate discards the reply to a cancelled request. If the connection has fallen
+/// silent, dropping this wrapper passes the socket to [`AbandonedSockets`].
 struct Watched<S> {
     stream: S,
     tcp_of: TcpOf<S>,

@@ -242,11 +242,12 @@ fn probe(server: &Server, channel: &str) -> Pipeline {
 }
 
 /// The first pause after a socket for messages could not be opened. It is short, because a process
-/// that polls upsets the turns in the queue, and can starve the waiters of healthy processes.
+/// without that socket has to poll. Processes then no longer take even turns, which can starve the
+/// waiters of healthy processes.
 const FIRST_RETRY_PAUSE: Duration = Duration::from_millis(500);
 
-/// The pause doubles up to this. Without a socket for messages, the process misses roll calls, and
-/// a survey can take its holders for dead.
+/// The pause doubles up to this. Without a socket for messages, the process misses the requests to
+/// report its locks (roll calls), so a survey can take its holders for dead.
 pub(crate) const LONGEST_RETRY_PAUSE: Duration = Duration::from_secs(10);
 
 /// Enough to meet the primary once, if a load balancer takes its servers in turn.

@@ -24,7 +24,7 @@ pub(super) struct Epochs {
 /// The newest primary that a client has heard of.
 #[derive(Debug, Default)]
 pub(super) struct KnownPrimary {
-    /// As the sentinels count it.
+    /// The epoch as the sentinels report it, without the offset `raised_by`.
     pub(super) epoch: u64,
     pub(super) address: Option<Arc<str>>,
 }

@@ -85,8 +85,8 @@ impl Tally {
     /// Whether following `primary` could lead back to a server that was replaced.
     ///
     /// A sentinel reports an older epoch if it has missed a failover, or if it was recreated. If it
-    /// names the known primary, the cause does not matter. If it names another, only a majority shows
-    /// that it is not just cut off together with a former primary.
+    /// names the known primary, the cause does not matter. If it names another server, the sentinel
+    /// may be cut off together with a former primary. Only answers from a majority rule that out.
     fn may_be_stale(&self, primary: &Primary, sentinels: &Sentinels) -> bool {
         let agrees = |other: &&Primary| other.host == primary.host && other.port == primary.port;
         primary.epoch < self.known.epoch

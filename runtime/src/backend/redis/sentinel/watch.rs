@@ -45,12 +45,12 @@ pub(crate) struct PrimaryWatch {
 struct Watched {
     /// The connections to primaries.
     connections: Vec<Weak<ConnectionState>>,
-    /// The task that polls for them. It is gone if its runtime has ended.
+    /// The task that polls the sentinels. It is gone if its runtime has ended.
     asking: Weak<Asking>,
 }
 
-/// The task that polls the sentinels. It is one task for all, so that the watch starts and ends as a
-/// whole. If only some sentinels were watched, they could be the ones that miss a failover.
+/// The task that polls the sentinels. One task polls all of them, so that the watch starts and ends
+/// as a whole. If only some sentinels were watched, they could be the ones that miss a failover.
 struct Asking {
     watch: Arc<PrimaryWatch>,
     /// Whether it runs on the driver's runtime, which is always polled. Such a task replaces one on a
