@@ -28,7 +28,10 @@ jobs:
   checks:
     runs-on: ubuntu-latest
     # The tests take their servers from Debian's packages.
-    container: rust:1.95-bookworm
+    container:
+      image: rust:1.95-bookworm
+      # Only "network" is privileged, to create network namespaces. Servers keep their data in /dev/shm.
+      options: --shm-size=2g ${{ matrix.stages == 'network' && '--privileged' || '' }}
     timeout-minutes: 120
     strategy:
       fail-fast: false
@@ -38,12 +41,13 @@ jobs:
         # "newest", which show what the next Rust and newer dependencies will break.
         include: >-
           ${{ fromJSON((github.event_name == 'push' || github.event_name == 'pull_request')
-          && '[{"stages": "lints deny workflow"}, {"stages": "tests"}]'
+          && '[{"stages": "lints deny workflow"}, {"stages": "tests"}, {"stages": "semver"}, {"stages": "oldest_rust"}]'
           || '[{"stages": "", "newest": "rust"}, {"stages": "", "newest": "dependencies"},
           {"stages": "all_servers"}, {"stages": "all_stores"}, {"stages": "all_peers"}, {"stages": "older_releases"},
           {"stages": "all_features platforms oldest_rust"}, {"stages": "lower_bounds docs_rs packages"},
           {"stages": "semver"}, {"stages": "advisories"}, {"stages": "providers loom"}, {"stages": "simulator"},
-          {"stages": "coverage"}, {"stages": "mutex_order"}, {"stages": "threads"}, {"stages": "drill soak fuzz"}]') }}
+          {"stages": "coverage"}, {"stages": "mutex_order"}, {"stages": "threads"}, {"stages": "network"},
+          {"stages": "drill soak fuzz"}]') }}
     steps:
       - uses: actions/checkout@v6
         with:
