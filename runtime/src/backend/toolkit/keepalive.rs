@@ -15,9 +15,16 @@ pub(crate) fn probe_every(period: Duration) -> TcpKeepalive {
         target_os = "illumos",
         target_os = "linux",
         target_os = "netbsd",
-        target_vendor = "apple",
-        windows
+        target_vendor = "apple"
     ))]
+    let keepalive = {
+        // Give up no sooner than with Linux's defaults. The kernel's one reset would be lost in the
+        // outage, and the dead connection would then count against the server's limit for minutes.
+        let give_up_after = Duration::from_secs(9 * 75);
+        keepalive.with_interval(period).with_retries(give_up_after.div_duration_f32(period) as u32)
+    };
+    // Older versions of Windows cannot set the number of probes.
+    #[cfg(windows)]
     let keepalive = keepalive.with_interval(period);
     keepalive.with_time(period)
 }
