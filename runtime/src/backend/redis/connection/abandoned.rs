@@ -9,6 +9,10 @@
 //! - A reset is sent only once. If it is lost, the server keeps the dead connection, which counts
 //!   against its limit on connections.
 //! - If the process exits during the outage, only the kernel's resending delivers its last release.
+//!
+//! A server counts as *reached* once it has answered or closed a new TCP connection. Accepting the
+//! connection is not enough: the kernel of a stalled server does that too, and after a reset, Redis
+//! drops releases that it has not read yet.
 
 use std::net::Shutdown;
 use std::time::Duration;
@@ -18,14 +22,14 @@ use socket2::Socket;
 use crate::util::clock::Timestamp;
 use crate::util::mutex::Mutex;
 
-/// The silent sockets that were abandoned since the latest TCP connection was opened.
+/// The silent sockets that were abandoned since a server was last reached.
 ///
 /// Each new connection empties the list. So it never has more sockets than were open at one time,
 /// however long an outage lasts.
 #[derive(Debug, Default)]
 pub(crate) struct AbandonedSockets(Mutex<Option<Reached>>);
 
-/// The server to which TCP has last connected.
+/// The server that was last reached.
 #[derive(Debug)]
 struct Reached {
     server: String,
@@ -34,7 +38,7 @@ struct Reached {
 }
 
 impl AbandonedSockets {
-    /// Records that TCP has connected to `server`, and resets the sockets that were kept for it.
+    /// Records that `server` was reached, and resets the sockets that were kept for it.
     ///
     /// Sockets to another server, which is a replaced primary, get an ordinary close.
     pub(super) fn note_reached(&self, server: &str, now: Timestamp) {

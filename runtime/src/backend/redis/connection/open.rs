@@ -21,6 +21,7 @@ use crate::backend::redis::found::FoundServer;
 use crate::backend::redis::server::Server;
 use crate::backend::toolkit::race::first_address;
 use crate::backend::{StoreError, StoreErrorKind, StoreResult};
+use crate::util::clock::Clock;
 use crate::util::mutex::Mutex;
 use crate::util::timeout::each_trip_within;
 
@@ -135,6 +136,10 @@ async fn greet(
 ) -> StoreResult<Option<Dialed>> {
     dialer.sockets.connection = Some(Arc::clone(state));
     let dialed = dialer.dial(&found.info, Some(Arc::new(PushReceiver::new(state)))).await;
+    // A refusal counts too, since the abandoned sockets may be what fills the server.
+    if dialer.sockets.tcp_connected.get().is_some() {
+        dialer.sockets.abandoned.note_reached(state.address(), Clock::Boot.now());
+    }
     let mut dialed = dialed.map_err(|error| explain(&error, server, found))?;
     // Count the handshake as a request, to get a first round-trip time.
     let sent = state.in_flight.begin(Role::Harmless);

@@ -23,7 +23,6 @@ use super::state::ConnectionState;
 use super::tls::Encryption;
 use crate::backend::toolkit::lookup::lookup;
 use crate::backend::toolkit::tls_parameters::TLS_FEATURES;
-use crate::util::clock::Clock;
 
 /// Opens sockets, in clear or encrypted.
 #[derive(Clone, Debug)]
@@ -35,7 +34,7 @@ pub(crate) struct Sockets {
     pub(crate) connect_timeout: Duration,
     /// The connection whose requests the socket carries. `None` for a subscriber or a sentinel.
     pub(crate) connection: Option<Arc<ConnectionState>>,
-    /// Set once TCP has connected, which helps to explain a timeout.
+    /// Set once TCP has connected. It shows whether an attempt that fails has reached the server.
     pub(crate) tcp_connected: Arc<OnceLock<()>>,
     pub(crate) abandoned: Arc<AbandonedSockets>,
 }
@@ -134,9 +133,6 @@ impl Sockets {
         let attempts = addresses.into_iter().map(|address| Box::pin(TcpStream::connect(address)));
         let stream = select_ok(attempts).await?.0;
         self.tcp_connected.get_or_init(|| ());
-        if let Some(connection) = &self.connection {
-            self.abandoned.note_reached(connection.address(), Clock::Boot.now());
-        }
         stream.set_nodelay(settings.nodelay())?;
         if let Some(keepalive) = settings.keepalive() {
             SockRef::from(&stream).set_tcp_keepalive(keepalive)?;

@@ -18,7 +18,17 @@ async fn silent_socket_is_closed_in_order_and_reset_only_once_its_server_is_reac
 
     // A reset now could be lost in the outage, and would discard a release that is still unsent.
     far_end.read_to_end(&mut Vec::new()).await.expect("an orderly end, without a reset");
-    assert!(far_end.take_error().unwrap().is_none());
+    // A stalled server accepts connections too. A reset would make it drop its unread releases.
+    let accept_and_stall = async {
+        let mut stalled = listener.accept().await.unwrap().0;
+        stalled.read_u8().await.unwrap();
+        stalled
+    };
+    let _stalled = tokio::select! {
+        stalled = accept_and_stall => stalled,
+        opened = backend.open() => panic!("nobody has answered: {opened:?}"),
+    };
+    assert!(far_end.take_error().unwrap().is_none(), "it was reset too early");
     let _next = open_and_silence(&backend, &listener, &server).await;
     eventually("the old socket is reset", || far_end.take_error().unwrap().is_some()).await;
 }
@@ -57,7 +67,7 @@ async fn timeout_before_tcp_has_connected_does_not_blame_tls() {
 }
 
 #[test]
-fn keepalive_probes_repeat_every_ten_seconds() {
+fn keepalive_probes_repeat_every_ten_seconds_for_over_ten_minutes() {
     use socket2::{Domain, Socket, Type};
 
     let config = config_from_url("redis://host.invalid").unwrap();
@@ -67,6 +77,7 @@ fn keepalive_probes_repeat_every_ten_seconds() {
 
     let times = [socket.tcp_keepalive_time(), socket.tcp_keepalive_interval()];
     assert_eq!(times.map(Result::unwrap), [Duration::from_secs(10); 2]);
+    assert!(socket.tcp_keepalive_retries().unwrap() > 60);
 }
 
 /// Opens a channel through `listener`, which relays to `server` only until the channel is open.
