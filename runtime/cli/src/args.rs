@@ -94,9 +94,9 @@ pub(crate) struct RunArguments {
     /// On Redis, hold the lock only while N replicas acknowledge it
     ///
     /// Give the number of replicas that the primary has, so that no failover or network partition
-    /// lets two machines run the command. While fewer replicas answer, the command does not start,
-    /// and a running command is stopped. A nested run of the same key keeps the enclosing run's
-    /// setting.
+    /// lets two machines run the command. While fewer replicas answer, as after a failover, the
+    /// command does not start, and a running command is stopped. A nested run of the same key keeps
+    /// the enclosing run's setting.
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(crate) min_replicas: u32,
 
