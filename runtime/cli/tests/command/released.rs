@@ -239,6 +239,18 @@ mod since_0_1_2 {
     }
 }
 
+/// What version 0.1.11, commit 6730bc2b, has added.
+mod since_0_1_11 {
+    use super::*;
+
+    #[test]
+    fn too_few_replicas_are_a_failure() {
+        let place = Place::alone();
+        assert_eq!(code(&mut place.distlock("run --min-replicas 0 K true")), 0);
+        assert_eq!(code(&mut place.distlock("run -n --min-replicas 1 K true")), 125);
+    }
+}
+
 fn hold(place: &Place, options: &str) -> Running {
     let holder = Running::start(&mut place.run(options, "echo > held; sleep 600"));
     place.wait_for("held");
