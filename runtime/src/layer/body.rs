@@ -4,11 +4,14 @@ use std::error::Error;
 use std::fmt;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use axum_core::body::Body as AxumBody;
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use pin_project_lite::pin_project;
+use tokio::runtime::Handle;
+use tokio::time::{Sleep, sleep};
 
 use super::decision::Responder;
 use crate::backend::BoxFuture;
@@ -26,9 +29,11 @@ pin_project! {
     ///
     /// With [`Hold::UntilBodyEnd`](super::Hold::UntilBodyEnd) the body holds the lock. If the lock
     /// is lost, the body ends with a [`LockError`], so that no client mistakes it for complete:
-    /// over HTTP/1 the transfer is cut off, and over HTTP/2 the stream is reset. A gRPC stream ends
-    /// with the error's status in its trailers instead. Dropping the body drops the inner body,
-    /// then releases in the background.
+    /// over HTTP/1 the transfer is cut off, and over HTTP/2 the stream is reset. The error comes after
+    /// 10 ms, so that the handler's status is sent first. A gRPC stream ends with the error's status
+    /// in its trailers instead.
+    ///
+    /// Dropping the body drops the inner body, then releases in the background.
     pub struct LockBody<B> {
         #[pin]
         state: State<B>,
@@ -42,6 +47,8 @@ pin_project! {
     enum State<B> {
         Rejection { #[pin] body: AxumBody },
         Done,
+        // The inner body and the lock are gone, and `error` follows after `delay`.
+        Failing { error: Option<BoxError>, delay: Option<Pin<Box<Sleep>>> },
         // Fields drop in order: first the body, then `entries`, which releases the lock.
         Locked {
             last_poll: LastPoll,
@@ -79,6 +86,19 @@ impl<B> LockBody<B> {
     }
 }
 
+impl<B> State<B> {
+    /// Fails with `error` once the server has had time to send the response's head.
+    ///
+    /// If a body fails immediately, hyper closes the connection before it has sent the status line.
+    /// curl and OkHttp take that for a stale connection, and repeat even a POST. Returning `Pending`
+    /// once is not enough, because a compression layer polls again without yielding to hyper.
+    fn failing(error: impl Into<BoxError>) -> Self {
+        // Timers need a runtime.
+        let delay = Handle::try_current().is_ok().then(|| Box::pin(sleep(TIME_FOR_HEAD)));
+        Self::Failing { error: Some(error.into()), delay }
+    }
+}
+
 /// An empty body, which outer layers such as CORS and timeouts need for their own responses.
 impl<B> Default for LockBody<B> {
     fn default() -> Self {
@@ -95,15 +115,23 @@ where
     type Error = BoxError;
 
     fn poll_frame(
-        self: Pin<&mut Self>,
+        mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
-        let this = self.project();
+        let this = self.as_mut().project();
         let mut state = this.state;
         let error = loop {
             match state.as_mut().project() {
                 StateProj::Rejection { body } => return body.poll_frame(cx).map_err(Into::into),
                 StateProj::Done => return Poll::Ready(None),
+                StateProj::Failing { error, delay } => {
+                    if let Some(delay) = delay {
+                        ready!(delay.as_mut().poll(cx));
+                    }
+                    let error = error.take();
+                    state.set(State::Done);
+                    return Poll::Ready(error.map(Err));
+                }
                 StateProj::Locked { last_poll, mut body, watch, entries, .. } => {
                     // `entries` is taken only together with the body.
                     let Some(locked) = entries else { return Poll::Ready(None) };
@@ -123,8 +151,9 @@ where
                             Some(frame)
                         }
                         Ok(Poll::Ready(Some(Err(error)))) => {
-                            state.set(State::Done);
-                            return Poll::Ready(Some(Err(error.into())));
+                            // This may be a lost lock too, which the inner body has found itself.
+                            state.set(State::failing(error));
+                            continue;
                         }
                         Err(error) => {
                             state.set(State::Done);
@@ -152,18 +181,19 @@ where
                 }
             }
         };
-        Poll::Ready(Some(match this.grpc.take() {
-            Some(responder) => Ok(Frame::trailers(responder.trailers(error))),
-            None => Err(error.into()),
-        }))
+        if let Some(responder) = this.grpc.take() {
+            return Poll::Ready(Some(Ok(Frame::trailers(responder.trailers(error)))));
+        }
+        state.set(State::failing(error));
+        self.poll_frame(cx)
     }
 
     fn is_end_stream(&self) -> bool {
         match &self.state {
             State::Rejection { body } => body.is_end_stream(),
             State::Done => true,
-            // Must be polled to its end, which releases the lock.
-            State::Locked { .. } | State::Releasing { .. } => false,
+            // Must be polled to its end, which releases the lock or yields the error.
+            State::Locked { .. } | State::Releasing { .. } | State::Failing { .. } => false,
             State::Unlocked { body } => body.is_end_stream(),
         }
     }
@@ -172,6 +202,7 @@ where
         match &self.state {
             State::Rejection { body } => body.size_hint(),
             State::Done => SizeHint::with_exact(0),
+            State::Failing { .. } => SizeHint::default(),
             State::Locked { body, .. } | State::Unlocked { body } => body.size_hint(),
             State::Releasing { last, .. } => {
                 let data = last.as_ref().and_then(Frame::data_ref);
@@ -186,6 +217,7 @@ impl<B> fmt::Debug for LockBody<B> {
         let state = match self.state {
             State::Rejection { .. } => "Rejection",
             State::Done => "Done",
+            State::Failing { .. } => "Failing",
             State::Locked { .. } => "Locked",
             State::Releasing { .. } => "Releasing",
             State::Unlocked { .. } => "Unlocked",
@@ -193,3 +225,6 @@ impl<B> fmt::Debug for LockBody<B> {
         f.debug_tuple("LockBody").field(&state).finish()
     }
 }
+
+/// How long a body waits before it fails.
+const TIME_FOR_HEAD: Duration = Duration::from_millis(10);
