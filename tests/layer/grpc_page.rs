@@ -46,6 +46,8 @@ fn page_shows_the_files_that_run() {
         include_str!("../recipes/printed/shop.proto"),
         include_str!("../recipes/printed/grpc.rs"),
         include_str!("../recipes/printed/grpc_whole_server.rs"),
+        include_str!("../recipes/printed/grpc_producer.rs"),
+        include_str!("../recipes/printed/grpc_keepalive.rs"),
         include_str!("../recipes/printed/grpc_retries.json"),
         include_str!("../recipes/printed/grpc_own_status.rs"),
     ];

@@ -1,8 +1,9 @@
-//! Interoperation with other lock libraries on the same keys, and with a real gRPC client.
+//! Interoperation with other lock libraries on the same keys, and with real HTTP and gRPC clients.
 //! `./tests/peers/run` fetches them and runs these tests.
 
 mod fleet;
 mod grpcio;
+mod http_clients;
 mod plain;
 mod program;
 mod redisson;

@@ -1,0 +1,127 @@
+//! Interrupted work gets a response that HTTP clients do not repeat. `tests/peers` tries real ones.
+
+use std::future::pending;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::routing::post as on_post;
+use distlock::layer::{Hold, LockLayer};
+use distlock::settings::OnLost;
+use distlock::{HeldLock, LockClient, LockKey};
+use futures_util::{FutureExt, stream};
+use http_body_util::BodyExt;
+use testkit::Store;
+use testkit::http::{Connection, Version, serve};
+use tower::ServiceExt;
+use tower_http::compression::CompressionLayer;
+use tower_http::cors::CorsLayer;
+
+use crate::kit::{LONG, ask, grpc, hold, holds, post, waiters, with_header};
+
+include!("../recipes/printed/unknown_outcome.rs");
+
+/// The ways in which a streamed response fails before its first byte.
+#[derive(Clone, Copy, Debug)]
+enum Failure {
+    LayerFindsTheLoss,
+    ReleaseFindsTheLoss,
+    StreamFindsTheLoss,
+}
+
+fn failing(failure: Failure) -> Router {
+    let store = Store::memory();
+    let lock = LockLayer::new(&store.client(), "sale").hold(Hold::UntilBodyEnd);
+    let lock = match failure {
+        Failure::LayerFindsTheLoss => lock,
+        Failure::ReleaseFindsTheLoss => lock.on_lost(OnLost::Signal).strict(),
+        Failure::StreamFindsTheLoss => lock.on_lost(OnLost::Signal),
+    };
+    let sell = async move |held: HeldLock| {
+        store.remove("sale").await;
+        let lost = held.extend(LONG).await.unwrap_err();
+        let body = match failure {
+            Failure::StreamFindsTheLoss => Body::from_stream(stream::iter([Err::<&str, _>(lost)])),
+            _ => Body::from("sold ".repeat(20)),
+        };
+        (StatusCode::CREATED, body)
+    };
+    Router::new().route("/", on_post(sell).route_layer(lock))
+}
+
+#[tokio::test]
+async fn status_arrives_before_a_streamed_response_is_cut_off() {
+    use Failure::{LayerFindsTheLoss, ReleaseFindsTheLoss, StreamFindsTheLoss};
+
+    for failure in [LayerFindsTheLoss, ReleaseFindsTheLoss, StreamFindsTheLoss] {
+        for version in [Version::Http1, Version::Http2] {
+            let compressed = failing(failure).layer(CompressionLayer::new());
+            for (app, is_compressed) in [(failing(failure), false), (compressed, true)] {
+                let case = format!("{failure:?}, {version:?}, compressed: {is_compressed}");
+                let mut connection = Connection::open(serve(app).await, version).await;
+                let request = with_header(post("/"), "accept-encoding", "gzip");
+
+                let response = connection.send(request).await.expect(&case);
+
+                assert_eq!(response.status(), StatusCode::CREATED, "{case}");
+                assert_eq!(response.headers().contains_key("content-encoding"), is_compressed);
+                response.into_body().collect().await.expect_err(&case);
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn failing_body_gives_up_its_lock_before_it_waits() {
+    let locks = LockClient::in_memory();
+    let lock = LockLayer::new(&locks, "sale").hold(Hold::UntilBodyEnd);
+    let broken = async || Body::from_stream(stream::iter([Err::<&str, _>("broken")]));
+    let app = Router::new().route("/", on_post(broken).route_layer(lock));
+    let mut body = app.oneshot(post("/")).await.unwrap().into_body();
+
+    assert!(body.frame().now_or_never().is_none());
+
+    assert_eq!(holds(&locks), 0);
+    assert_eq!(body.collect().await.unwrap_err().to_string(), "broken");
+}
+
+#[tokio::test]
+async fn body_that_is_polled_outside_a_runtime_fails_immediately() {
+    let response = failing(Failure::LayerFindsTheLoss).oneshot(post("/")).await.unwrap();
+
+    let reading = std::thread::spawn(|| response.into_body().collect().now_or_never());
+
+    assert!(reading.join().unwrap().expect("there is no timer to wait for").is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn middleware_replaces_only_the_responses_of_interrupted_work() {
+    let store = Store::memory();
+    let locks = store.client();
+    let _held = hold(&locks, "busy").await;
+    let lock = |key| LockLayer::new(&locks, key).max_hold(LONG);
+    let lose = async move |held: HeldLock| store.remove(held.key()).await;
+    let hang = lose.clone();
+    let hang = async move |held: HeldLock| hang(held).then(|()| pending::<()>()).await;
+    let second = locks.lock(LockKey::literal("busy"));
+    let app = Router::new()
+        .route("/lost", on_post(hang).route_layer(lock("a")))
+        .route("/strict", on_post(lose).route_layer(lock("b").strict()))
+        .route("/limit", on_post(pending::<()>).route_layer(lock("c")))
+        .route("/second", on_post(|| second.run(|_| async {})).route_layer(lock("d")))
+        .route("/busy", on_post(async || ()).route_layer(lock("busy").wait(LONG)));
+    let app = without_retries(app).layer(CorsLayer::permissive());
+
+    for path in ["/lost", "/strict", "/limit"] {
+        let answer = ask(&app, post(path)).await;
+        assert_eq!((answer.status.as_u16(), answer.text()), (422, "The outcome is unknown."));
+        assert_eq!(answer.header("retry-after"), None);
+        assert_eq!(answer.header("access-control-allow-origin"), Some("*"));
+    }
+    for path in ["/busy", "/second"] {
+        assert_eq!(ask(&app, post(path)).await.status, 423);
+    }
+    assert_eq!(ask(&app, grpc("/lost")).await.header("grpc-status"), Some("10"));
+    let shut_down = waiters(&locks, 1).then(|()| locks.shutdown(Duration::ZERO));
+    let (waiter, _) = tokio::join!(ask(&app, post("/busy")), shut_down);
+    assert_eq!(waiter.status, 422);
+}
