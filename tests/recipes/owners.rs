@@ -78,17 +78,35 @@ async fn each_row_of_several_keys_admits_one_of_two_holders_with_equal_tokens() 
 }
 
 #[tokio::test]
+async fn nested_call_with_other_keys_and_its_caller_can_both_write() {
+    in_each_format(async |db, [locks, _]| {
+        for (outer, inner) in nestings() {
+            let calls = locks.lock_all(outer).run(async |outer| {
+                let outer = Stamp::of(&outer, 8).await;
+                assert!(outer.is_admitted(db).await);
+                let nested = locks.lock_all(inner).run(async |inner| {
+                    let inner = Stamp::of(&inner, 8).await;
+                    inner.is_admitted(db).await && inner.can_write(db).await
+                });
+                nested.await.unwrap() && outer.can_write(db).await
+            });
+            assert!(calls.await.unwrap());
+        }
+    })
+    .await;
+}
+
+/// Programs that follow the manual of 0.1.11 stamp with `owner()`, not with `owner_of`.
+#[tokio::test]
 async fn nested_call_with_other_keys_is_admitted_only_with_the_outermost_owner() {
     in_each_format(async |db, [locks, _]| {
-        for (outer, inner) in
-            [(vec![key(8)], vec![key(7), key(8)]), (vec![key(7), key(8)], vec![key(8)])]
-        {
+        for (outer, inner) in nestings() {
             let calls = locks.lock_all(outer).run(async |outer| {
-                assert!(Stamp::of(&outer, 8).await.is_admitted(db).await);
+                assert!(Stamp::of(&outer, 8).await.with_owner(&outer).is_admitted(db).await);
                 let nested = locks.lock_all(inner).run(async |inner| {
-                    let own = Stamp::of(&inner, 8).await;
+                    let own = Stamp::of(&inner, 8).await.with_owner(&inner);
                     assert!(!own.is_admitted(db).await, "{outer:?}, {inner:?}");
-                    let passed = Stamp { owner: outer.owner().to_owned(), ..own };
+                    let passed = own.with_owner(&outer);
                     assert!(passed.is_admitted(db).await && passed.can_write(db).await);
                 });
                 nested.await
@@ -146,6 +164,11 @@ fn key(sku_id: i64) -> LockKey {
     lock_key!("stock:lock:<sku_id>")
 }
 
+/// The keys of an outer and of a nested call. Both lock item 8, but their first keys differ.
+fn nestings() -> [(Vec<LockKey>, Vec<LockKey>); 2] {
+    [(vec![key(8)], vec![key(7), key(8)]), (vec![key(7), key(8)], vec![key(8)])]
+}
+
 struct Stamp {
     sku_id: i64,
     token: i64,
@@ -155,7 +178,11 @@ struct Stamp {
 impl Stamp {
     async fn of(held: &HeldLock, sku_id: i64) -> Self {
         let token = held.fencing_token_of(key(sku_id)).await.unwrap().as_i64();
-        Self { sku_id, token, owner: held.owner().to_owned() }
+        Self { sku_id, token, owner: held.owner_of(key(sku_id)).unwrap().to_owned() }
+    }
+
+    fn with_owner(self, held: &HeldLock) -> Self {
+        Self { owner: held.owner().to_owned(), ..self }
     }
 
     /// Runs the printed stamp.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use super::frame::{Frame, FrameRef, Frames};
+use super::frame::{Frame, Frames};
 use super::locked_function::Watch;
 use crate::error::{LockError, LockErrorKind};
 use crate::fencing::FencingToken;
@@ -226,12 +226,12 @@ impl HeldLock {
     ///
     /// let locks = LockClient::in_memory();
     /// let keys = [LockKey::literal("stock:lock:7"), LockKey::literal("stock:lock:8")];
-    /// let guard = locks.lock_all(keys.clone()).acquire().await?;
+    /// let held = locks.lock_all(keys.clone()).acquire().await?;
     /// for key in &keys {
-    ///     let token = guard.fencing_token_of(key).await?;
-    ///     println!("the row of {key} gets the token {token} and the owner {}", guard.owner());
+    ///     let (token, owner) = (held.fencing_token_of(key).await?, held.owner_of(key)?);
+    ///     println!("the row of {key} gets the token {token} and the owner {owner}");
     /// }
-    /// # guard.release().await
+    /// # held.release().await
     /// # }
     /// ```
     pub async fn fencing_token_of(&self, key: impl IntoLockKey) -> Result<FencingToken, LockError> {
@@ -245,13 +245,26 @@ impl HeldLock {
     }
 
     /// The owner string, `<instance>/<uuid>`: the value stored under the key. With several keys, it
-    /// is the owner of [`key`](Self::key).
+    /// is the owner of [`key`](Self::key); [`owner_of`](Self::owner_of) gives that of each.
     ///
     /// Store it beside the [fencing token](crate::guide::fencing), because two primaries can issue the
     /// same token. It does not replace the token: a waiter in the same process can inherit the owner.
     #[must_use]
     pub fn owner(&self) -> &str {
         &self.first().lease().lock().owner
+    }
+
+    /// The [owner](Self::owner) of `key`, for a call with several keys. A nested call that locks `key`
+    /// has the same owner for it. Pass the key as it was passed to the call, without the namespace.
+    ///
+    /// [`fencing_token_of`](Self::fencing_token_of) has an example.
+    ///
+    /// # Errors
+    ///
+    /// - `InvalidKey`: this call did not lock `key`.
+    /// - `Lost`: the lock was released, and its `LockClient` has been dropped.
+    pub fn owner_of(&self, key: impl IntoLockKey) -> Result<&str, LockError> {
+        Ok(&self.frame_of(key.into_lock_key())?.lease().lock().owner)
     }
 
     /// Fails if the lock is known to be lost. Call it between the steps of your work, to stop early.
@@ -327,13 +340,14 @@ impl HeldLock {
     }
 
     /// The frame of `key`, which lacks the namespace.
-    fn frame_of(&self, key: LockKey) -> Result<FrameRef, LockError> {
+    fn frame_of(&self, key: LockKey) -> Result<&Frame, LockError> {
         let client = self.client()?;
         let stored = key.into_stored(client.namespace.as_deref(), usize::MAX);
         let (key, _) = stored.map_err(|unusable| unusable.error)?;
-        FrameRef::find(&self.frames, &client, &key).ok_or_else(|| {
+        let at = self.frames.binary_search_by_key(&&*key, |frame| frame.lease().key());
+        at.map(|at| &self.frames[at]).map_err(|_| {
             let text = format!(
-                "{key:?} is not among the keys of this call, so it has no fencing token here"
+                "{key:?} is not among the keys of this call, so it has no fencing token or owner here"
             );
             LockError::new(LockErrorKind::InvalidKey, text)
         })

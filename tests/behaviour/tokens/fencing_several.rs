@@ -1,6 +1,6 @@
-//! A call with several keys has a fencing token for each.
+//! A call with several keys has a fencing token and an owner for each.
 
-use distlock::{LockErrorKind, LockKey};
+use distlock::{HeldLock, LockErrorKind, LockKey};
 use testkit::{Store, on_every_store, on_every_store_without_a_runtime, unique_key};
 
 use crate::common::{LONG, literal};
@@ -8,6 +8,7 @@ use crate::common::{LONG, literal};
 on_every_store! {
     each_token_lies_between_those_of_the_holds_before_and_after,
     key_held_around_the_call_keeps_its_token,
+    transfer_and_fee_stamp_an_account_alike_for_all_pairs,
     key_that_the_call_did_not_lock_has_none,
     released_keys_have_none,
 }
@@ -57,6 +58,29 @@ async fn key_held_around_the_call_keeps_its_token(store: Store) {
     assert_eq!(token, outer.fencing_token().await.unwrap());
 }
 
+/// A transfer locks two accounts, and its fee only the payer's. The payer's row admits both calls only
+/// if their stamps are equal. With twelve accounts, byte order differs from numeric order.
+async fn transfer_and_fee_stamp_an_account_alike_for_all_pairs(store: Store) {
+    let (prefix, client) = (unique_key("account"), store.builder().wait(LONG).build().unwrap());
+    let account = |id: u8| literal(&format!("{prefix}:{id}"));
+    let pairs = (1..=12).flat_map(|from| (1..=12).map(move |to| (from, to)));
+    for (from, to) in pairs.filter(|(from, to)| from != to) {
+        let stamp = async |held: HeldLock| {
+            let token = held.fencing_token_of(account(from)).await.unwrap();
+            (token, held.owner_of(account(from)).unwrap().to_owned())
+        };
+        let transfer = || client.lock_all([account(from), account(to)]);
+        let fee = || client.lock(account(from));
+        for (outer, inner) in [(transfer(), fee()), (fee(), transfer())] {
+            let both = outer.run(async |held| (stamp(held).await, inner.run(stamp).await.unwrap()));
+
+            let (outer, inner) = both.await.unwrap();
+
+            assert_eq!(outer, inner, "from {from} to {to}");
+        }
+    }
+}
+
 async fn key_that_the_call_did_not_lock_has_none(store: Store) {
     let client = store.builder().namespace("shop").wait(LONG).build().unwrap();
     let name = unique_key("token");
@@ -72,7 +96,9 @@ async fn key_that_the_call_did_not_lock_has_none(store: Store) {
     for key in [literal(&name), literal(guard.key()), around, literal("")] {
         let error = guard.fencing_token_of(&key).await.unwrap_err();
         assert_eq!(error.kind(), LockErrorKind::InvalidKey, "{key}: {error}");
+        assert_eq!(guard.owner_of(&key).unwrap_err().kind(), LockErrorKind::InvalidKey, "{key}");
     }
+    assert_eq!(guard.owner_of(&locked).unwrap(), guard.owner());
 }
 
 async fn released_keys_have_none(store: Store) {
