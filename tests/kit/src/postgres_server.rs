@@ -25,6 +25,7 @@ pub struct PostgresServer {
     folder: PathBuf,
     settings: Vec<String>,
     process: Mutex<Child>,
+    pooler: Once,
 }
 
 impl PostgresServer {
@@ -87,7 +88,7 @@ impl PostgresServer {
         assert!(made.expect("postgresql is installed").success());
         let settings: Vec<_> = settings.iter().map(ToString::to_string).collect();
         let process = Mutex::new(run(&folder, &settings));
-        let server = Self { folder, settings, process };
+        let server = Self { folder, settings, process, pooler: Once::new() };
         server.wait();
         server
     }
@@ -120,10 +121,16 @@ impl PostgresServer {
     /// The URL of a database on the [shared](Self::shared) server, through a pooler that assigns a
     /// session per transaction.
     pub fn pooled_url(database: &str) -> String {
-        static POOLER: Once = Once::new();
-        let server = Self::shared();
-        POOLER.call_once(|| at_exit::stop(&start_pooler(&server.folder), "KILL", &server.folder));
-        let url = server.url_at(POOLER_PORT, database);
+        Self::shared().url_through_pooler(database, POOLED_SESSIONS)
+    }
+
+    /// Like [`pooled_url`](Self::pooled_url), for this server. The first call starts the pooler, with
+    /// so many `sessions` for each database. It ends with the process.
+    pub fn url_through_pooler(&self, database: &str, sessions: usize) -> String {
+        self.pooler.call_once(|| {
+            at_exit::stop(&start_pooler(&self.folder, sessions), "KILL", &self.folder)
+        });
+        let url = self.url_at(POOLER_PORT, database);
         eventually_blocking("the pooler answers", START_LIMIT, || {
             try_query(&url, "SELECT 1").is_ok()
         });
@@ -173,13 +180,13 @@ fn run(folder: &Path, settings: &[String]) -> Child {
     log_to(&mut server, &folder.join("log")).spawn().unwrap()
 }
 
-fn start_pooler(folder: &Path) -> Child {
+fn start_pooler(folder: &Path, sessions: usize) -> Child {
     let settings = folder.join("pgbouncer.ini");
     let folder = folder.display();
     let text = format!(
         "[databases]\n* = host={folder} user=postgres\n[pgbouncer]\nlisten_port={POOLER_PORT}\n\
          unix_socket_dir={folder}\nauth_type=any\npool_mode=transaction\nmax_client_conn=1000\n\
-         default_pool_size={POOLED_SESSIONS}\n"
+         default_pool_size={sessions}\n"
     );
     fs::write(&settings, text).unwrap();
     let mut pooler = as_postgres(Path::new("pgbouncer"));

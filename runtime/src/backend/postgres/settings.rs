@@ -55,7 +55,10 @@ fn pinned(config: &PostgresConfig, lock_wait: Duration) -> Vec<(&'static str, St
         // A warning is the only sign that a commit has not reached the standby.
         ("client_min_messages", "'warning'".to_owned()),
         ("exit_on_error", "'off'".to_owned()),
-        // With settings such as `enable_seqscan = off`, the server would compile each statement.
+        // Autovacuum usually finds the tables nearly empty, so the server would plan to scan them. A
+        // session keeps its plans, and each lock would then read a whole table while that grows.
+        ("enable_seqscan", "'off'".to_owned()),
+        // A scan that cannot be avoided now looks so costly that the server would compile its statement.
         ("jit", "'off'".to_owned()),
     ];
     if !config.sets_commit_mode {

@@ -20,6 +20,7 @@ use crate::programs::processes::{Play, assert_no_overlap, freeze_and_kill_proces
 mod commits;
 mod migration;
 mod permissions;
+mod plans;
 mod pooler;
 mod roles;
 mod settings;

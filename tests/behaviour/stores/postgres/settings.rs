@@ -65,4 +65,5 @@ async fn the_server_limits_each_call_and_a_pooled_session_stays_as_it_was() {
     }
     // The pooler hands out the session that was used last.
     assert_eq!(value(&urls[1], "SHOW lock_timeout"), "1h");
+    assert_eq!(value(&urls[1], "SHOW enable_seqscan"), "on");
 }
