@@ -37,7 +37,7 @@ impl Epochs {
 
     /// Adds the offset to the epoch that one sentinel reported, and records it if it is newer.
     pub(super) fn hear(&mut self, found: &mut FoundServer) {
-        found.epoch += self.raised_by;
+        self.add_offset(found);
         if found.epoch > self.latest {
             self.take(found);
         }
@@ -47,11 +47,11 @@ impl Epochs {
     /// were recreated.
     pub(super) fn agree(&mut self, found: &mut FoundServer, now: Timestamp) {
         let counted = found.epoch;
-        found.epoch += self.raised_by;
+        self.add_offset(found);
         if found.epoch >= self.latest {
             return self.take(found);
         }
-        if self.address.as_ref() == Some(&found.address) {
+        if self.is_known(found) {
             // A lower epoch for the same primary means that the sentinels were recreated.
             found.epoch = self.latest;
         } else {
@@ -64,6 +64,36 @@ impl Epochs {
         }
         self.raised_by = found.epoch - counted;
         self.take(found);
+    }
+
+    /// Adjusts the offset if the sentinels were recreated: each of their current `answers` names the
+    /// known primary with an older epoch. `None` is a sentinel that does not answer.
+    ///
+    /// A majority is not enough. Another sentinel may still have its state, and name a former
+    /// primary. With the offset added, its epoch would look like a new failover.
+    pub(super) fn notice_recreation(&mut self, answers: &[Option<FoundServer>]) {
+        let newest = answers.iter().try_fold(0, |newest, answer| {
+            answer.as_ref().filter(|it| self.is_known(it)).map(|it| it.epoch.max(newest))
+        });
+        if let Some(newest) = newest.filter(|newest| *newest < self.known().epoch) {
+            self.raised_by = self.latest - newest;
+        }
+    }
+
+    /// Converts a sentinel's epoch into ours.
+    ///
+    /// A recreated sentinel can learn the former epoch from its peers, so a rise for the known primary
+    /// first takes the offset back. If the rise counted as a failover, releases on the connections
+    /// opened before it would count as unanswered.
+    fn add_offset(&mut self, found: &mut FoundServer) {
+        if self.is_known(found) {
+            self.raised_by = self.raised_by.min(self.latest.saturating_sub(found.epoch));
+        }
+        found.epoch += self.raised_by;
+    }
+
+    fn is_known(&self, found: &FoundServer) -> bool {
+        self.address.as_ref() == Some(&found.address)
     }
 
     fn take(&mut self, found: &FoundServer) {

@@ -14,7 +14,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use redis::{ConnectionInfo, PushInfo, RedisError};
+use redis::{PushInfo, RedisError};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
@@ -56,6 +56,9 @@ struct Asking {
     /// Whether it runs on the driver's runtime, which is always polled. Such a task replaces one on a
     /// caller's runtime.
     by_driver: bool,
+    /// The last answer of each sentinel in the URL, without the offset on its epoch. `None` while that
+    /// sentinel does not answer.
+    answers: Mutex<Vec<Option<FoundServer>>>,
 }
 
 impl PrimaryWatch {
@@ -91,7 +94,8 @@ impl PrimaryWatch {
         if watched.asking.upgrade().is_some_and(|running| running.by_driver || !by_driver) {
             return;
         }
-        let asking = Arc::new(Asking { watch: Arc::clone(self), by_driver });
+        let answers = Mutex::new(vec![None; self.sentinels.sentinels.len()]);
+        let asking = Arc::new(Asking { watch: Arc::clone(self), by_driver, answers });
         watched.asking = Arc::downgrade(&asking);
         drop(watched);
         tokio::spawn(asking.run());
@@ -110,7 +114,7 @@ impl Watched {
 
 impl Asking {
     async fn run(self: Arc<Self>) {
-        let polling = self.watch.sentinels.sentinels.iter().map(|it| self.keep_asking(it));
+        let polling = (0..self.watch.sentinels.sentinels.len()).map(|it| self.keep_asking(it));
         let needless = async {
             while self.goes_on() {
                 sleep(INTERVAL).await;
@@ -133,16 +137,18 @@ impl Asking {
         ptr::eq(watched.asking.as_ptr(), self)
     }
 
-    async fn keep_asking(&self, sentinel: &ConnectionInfo) {
+    async fn keep_asking(&self, index: usize) {
         loop {
-            self.ask_on(sentinel).await;
+            self.ask_on(index).await;
+            self.answers.lock()[index] = None;
             sleep(INTERVAL).await;
         }
     }
 
     /// Polls one sentinel until it fails to answer.
-    async fn ask_on(&self, sentinel: &ConnectionInfo) -> Option<()> {
+    async fn ask_on(&self, index: usize) -> Option<()> {
         let watch = &self.watch;
+        let sentinel = &watch.sentinels.sentinels[index];
         let announced = Arc::new(Notify::new());
         let announce = Arc::clone(&announced);
         let pushes = move |_: PushInfo| {
@@ -164,6 +170,8 @@ impl Asking {
             let asking = ask(&mut connection, &watch.sentinels.service);
             let primary = within(watch.response_timeout, pin!(asking)).await?.ok()??;
             let mut found = watch.sentinels.found(&primary);
+            self.answers.lock()[index] = Some(found.clone());
+            watch.epochs.lock().notice_recreation(&self.answers.lock());
             // Record the epoch before closing, so that a reconnect does not go to the old primary.
             watch.epochs.lock().hear(&mut found);
             for connection in watch.connections() {

@@ -32,6 +32,17 @@ fn name_primary(sentinel: &Proxy, primary: &Proxy, epoch: u8) {
     sentinel.answer_all("SENTINEL MASTER", &array(["config-epoch", &epoch.to_string()]));
 }
 
+/// Waits until the watch has processed the present answer of each of `sentinels`.
+async fn polled(sentinels: &[Proxy]) {
+    let asked = |it: &Proxy| it.requests().iter().filter(|it| it.contains("L MASTER")).count();
+    let before: Vec<_> = sentinels.iter().map(asked).collect();
+    // The watch asks a sentinel again only after it has processed the previous answer.
+    testkit::eventually("each sentinel is asked twice", 10 * SLACK, async || {
+        sentinels.iter().zip(&before).all(|(it, before)| asked(it) >= before + 2)
+    })
+    .await;
+}
+
 #[tokio::test]
 async fn release_that_a_failover_has_lost_is_repeated_until_the_new_primary_executes_it() {
     for format in [LockFormat::Distlock, LockFormat::Redisson] {
@@ -142,4 +153,64 @@ async fn older_epoch_needs_a_majority_only_if_it_names_another_primary() {
             false => assert_fails_for_now(opened, "older than the last failover"),
         }
     }
+}
+
+#[tokio::test]
+async fn failover_is_followed_after_all_sentinels_have_lost_their_state() {
+    let server = RedisServer::start();
+    let [old, new, sentinels @ ..] = [(); 5].map(|()| Proxy::start(server.address()));
+    sentinels.iter().for_each(|it| name_primary(it, &old, 1));
+    let backend = backend_of(&sentinels);
+    let channel = backend.open().await.unwrap();
+    let connections = old.connections();
+    sentinels.iter().for_each(take_down);
+    sentinels.iter().for_each(|it| name_primary(it, &old, 0));
+    polled(&sentinels).await;
+    assert!(channel.is_open() && old.connections() == connections);
+
+    name_primary(&sentinels[0], &new, 1);
+
+    eventually("the client leaves the replaced primary", || !channel.is_open()).await;
+}
+
+#[tokio::test]
+async fn stale_sentinel_does_not_look_new_after_the_others_have_lost_their_state() {
+    let server = RedisServer::start();
+    let [former, current, sentinels @ ..] = [(); 5].map(|()| Proxy::start(server.address()));
+    let [restarted @ .., stale] = &sentinels;
+    sentinels.iter().for_each(|it| name_primary(it, &current, 2));
+    let backend = backend_of(&sentinels);
+    let channel = backend.open().await.unwrap();
+    // This answer must no longer count once its sentinel is down.
+    name_primary(stale, &current, 0);
+    polled(&sentinels).await;
+    take_down(stale);
+    polled(restarted).await;
+    restarted.iter().for_each(|it| name_primary(it, &current, 0));
+    polled(restarted).await;
+
+    name_primary(stale, &former, 1);
+
+    polled(&sentinels).await;
+    assert!(channel.is_open(), "the client has left the current primary");
+}
+
+/// Sentinels that the URL does not name can teach the restarted ones the former epoch.
+#[tokio::test]
+async fn epoch_that_rises_again_for_the_same_primary_is_no_failover() {
+    let server = RedisServer::start();
+    let [primary, sentinels @ ..] = [(); 2].map(|()| Proxy::start(server.address()));
+    name_primary(&sentinels[0], &primary, 3);
+    let (backend, lock) = (backend_of(&sentinels), lock("k", "ours"));
+    let older = backend.open().await.unwrap();
+    for epoch in [0, 3] {
+        name_primary(&sentinels[0], &primary, epoch);
+        polled(&sentinels).await;
+    }
+    let events = Arc::downgrade(&Contender::event_log());
+    let _newer = backend.open_listening(events).await.unwrap();
+
+    hold(&*older, &lock).await;
+
+    assert_eq!(older.release(&lock, CLAIM).await.unwrap(), Released::Freed);
 }
