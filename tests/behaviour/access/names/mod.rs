@@ -13,6 +13,7 @@ use tokio::task::block_in_place;
 
 use crate::common::{LONG, LockText, ms};
 
+mod stalled;
 #[cfg(feature = "zookeeper")]
 mod zookeeper;
 

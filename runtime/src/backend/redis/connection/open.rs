@@ -1,5 +1,6 @@
 //! Opening a connection: finding the primary, authenticating, the introduction, subscribing.
 
+use std::collections::HashSet;
 use std::future::ready;
 use std::pin::pin;
 use std::sync::{Arc, OnceLock, Weak};
@@ -40,7 +41,7 @@ pub(crate) async fn open(
     let mut known = None;
     // When a replica was first reached, and the error for that.
     let replica = &OnceLock::new();
-    let tcp_connected = &Arc::new(OnceLock::new());
+    let tcp_connected = &Arc::<Mutex<HashSet<_>>>::default();
     let opening = async {
         loop {
             let found = server.find().await?;
@@ -72,7 +73,8 @@ pub(crate) async fn open(
     };
     let Some(opened) = each_trip_within(limit, pin!(opening)).await else {
         let error = replica.get().map(|(_, error)| error.clone());
-        return Err(error.unwrap_or_else(|| timed_out(server, known.as_ref(), tcp_connected)));
+        let has_connected = !tcp_connected.lock().is_empty();
+        return Err(error.unwrap_or_else(|| timed_out(server, known.as_ref(), has_connected)));
     };
     let opened = opened?;
     opened.state().open()?;
@@ -136,8 +138,9 @@ async fn greet(
 ) -> StoreResult<Option<Dialed>> {
     dialer.sockets.connection = Some(Arc::clone(state));
     let dialed = dialer.dial(&found.info, Some(Arc::new(PushReceiver::new(state)))).await;
-    // A refusal counts too, since the abandoned sockets may be what fills the server.
-    if dialer.sockets.tcp_connected.get().is_some() {
+    // A refusal counts too, since the abandoned sockets may be what fills the server. But an
+    // address that TCP cannot reach says nothing about a server that stalls at another address.
+    if dialer.sockets.address.is_some_and(|it| dialer.sockets.tcp_connected.lock().contains(&it)) {
         dialer.sockets.abandoned.note_reached(state.address(), Clock::Boot.now());
     }
     let mut dialed = dialed.map_err(|error| explain(&error, server, found))?;
@@ -174,16 +177,12 @@ fn no_primary(found: &FoundServer) -> StoreError {
     StoreError::unavailable(text)
 }
 
-fn timed_out(
-    server: &Server,
-    found: Option<&FoundServer>,
-    tcp_connected: &OnceLock<()>,
-) -> StoreError {
+fn timed_out(server: &Server, found: Option<&FoundServer>, has_tcp_connected: bool) -> StoreError {
     let limit = server.config.settings.connect_timeout;
     let address = found.map_or(&server.name, |found| &found.address);
     // A plaintext server takes a TLS handshake for an incomplete command, and waits for the rest.
     let is_tls = found.is_some_and(|found| matches!(found.info.addr(), TcpTls { .. }));
-    let hint = if is_tls && tcp_connected.get().is_some() {
+    let hint = if is_tls && has_tcp_connected {
         ": check that the server uses TLS on this port"
     } else {
         ""

@@ -1,9 +1,10 @@
 //! Opens a socket to a server: TCP, TLS or a Unix socket.
 
+use std::collections::HashSet;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -23,6 +24,7 @@ use super::state::ConnectionState;
 use super::tls::Encryption;
 use crate::backend::toolkit::lookup::lookup;
 use crate::backend::toolkit::tls_parameters::TLS_FEATURES;
+use crate::util::mutex::Mutex;
 
 /// Opens sockets, in clear or encrypted.
 #[derive(Clone, Debug)]
@@ -34,8 +36,9 @@ pub(crate) struct Sockets {
     pub(crate) connect_timeout: Duration,
     /// The connection whose requests the socket carries. `None` for a subscriber or a sentinel.
     pub(crate) connection: Option<Arc<ConnectionState>>,
-    /// Set once TCP has connected. It shows whether an attempt that fails has reached the server.
-    pub(crate) tcp_connected: Arc<OnceLock<()>>,
+    /// Each `address` at which TCP has connected. It shows whether an attempt that fails has reached
+    /// the server. The attempts at all addresses of a host share this set.
+    pub(crate) tcp_connected: Arc<Mutex<HashSet<SocketAddr>>>,
     pub(crate) abandoned: Arc<AbandonedSockets>,
 }
 
@@ -132,7 +135,7 @@ impl Sockets {
         }
         let attempts = addresses.into_iter().map(|address| Box::pin(TcpStream::connect(address)));
         let stream = select_ok(attempts).await?.0;
-        self.tcp_connected.get_or_init(|| ());
+        self.tcp_connected.lock().extend(self.address);
         stream.set_nodelay(settings.nodelay())?;
         if let Some(keepalive) = settings.keepalive() {
             SockRef::from(&stream).set_tcp_keepalive(keepalive)?;
