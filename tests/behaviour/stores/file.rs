@@ -254,3 +254,42 @@ async fn folder_that_cannot_be_used_is_named_with_a_remedy() {
         assert!(error.to_string().contains(remedy), "{error}");
     }
 }
+
+/// A limit of zero on file sizes acts like a full disk: files can be created, but not written.
+#[tokio::test]
+async fn full_disk_fails_permanently_and_leaves_no_file() {
+    use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
+    use tokio::signal::unix::{SignalKind, signal};
+
+    #[distlock::distributed_lock(key = "k:<id>", client = locks, on_unavailable = "run_unlocked")]
+    async fn sell(locks: &LockClient, id: u32) -> Result<(), distlock::LockError> {
+        Ok(())
+    }
+
+    if testkit::ran_in_own_process() {
+        return;
+    }
+    let folder = TempDir::new().unwrap();
+    let locks = client(&folder).await;
+    let held = try_lock(&locks).await.unwrap();
+    let files = || fs::read_dir(folder.path().join("locks")).unwrap().count();
+    let (before, usual) = (files(), getrlimit(Resource::Fsize));
+    // Without a handler, exceeding the limit would kill the process.
+    let _handled = signal(SignalKind::from_raw(Signal::XFSZ.as_raw())).unwrap();
+    setrlimit(Resource::Fsize, Rlimit { current: Some(0), ..usual }).unwrap();
+
+    for id in 0..5 {
+        let error = sell(&locks, id).await.unwrap_err();
+        assert_eq!(
+            (error.kind(), error.is_retryable()),
+            (LockErrorKind::Backend, false),
+            "{error}"
+        );
+    }
+    held.fencing_token().await.unwrap_err();
+
+    assert_eq!(files(), before);
+    setrlimit(Resource::Fsize, usual).unwrap();
+    sell(&locks, 0).await.unwrap();
+    held.fencing_token().await.unwrap();
+}

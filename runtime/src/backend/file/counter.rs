@@ -174,6 +174,8 @@ fn create(path: &Path) -> io::Result<()> {
     let draft = Draft::beside(path, by_clock())?;
     // A user with whom it cannot be shared gets an error that names the remedy.
     share_like(&draft.file, &fs::metadata(folder_of(path))?)?;
+    // Otherwise a power failure could leave an empty counter, which refuses every token.
+    draft.file.sync_all()?;
     match fs::hard_link(&draft.path, path) {
         Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error),
         _ => Ok(()),

@@ -329,6 +329,9 @@ fn explain(doing: &str, path: &Path, error: &io::Error) -> StoreError {
         ErrorKind::NotADirectory => ": use a dedicated folder for the locks",
         ErrorKind::NotFound => ": create its parent folder first",
         ErrorKind::PermissionDenied => &permissions::advice(path),
+        ErrorKind::StorageFull => {
+            ": each lock writes a small file, so free some space on this disk"
+        }
         _ if error.raw_os_error() == Some(rustix::io::Errno::MFILE.raw_os_error()) => {
             ": each held lock is an open file, so raise the limit on open files (ulimit -n)"
         }

@@ -88,7 +88,12 @@ impl LockFile {
             Err(error) => return Err(error),
         };
         // Write before locking, so that a process that finds the file locked can read its owner.
-        file.write_all(text.as_bytes())?;
+        if let Err(error) = file.write_all(text.as_bytes()) {
+            // A full disk would otherwise collect an empty file for each key. `find` locks the file
+            // before it removes it, since `path` may lead to another process's lock by now.
+            let _ = Occupant::find(path);
+            return Err(error);
+        }
         let is_locked = try_lock(&file)?;
         let metadata = file.metadata()?;
         Ok((is_locked && metadata.nlink() > 0).then(|| Self {
