@@ -314,6 +314,10 @@ impl Contender {
 
     /// Handles a message that the contender ahead was granted the lock for `claim`. If that
     /// contender is dead, the lock is free afterwards.
+    ///
+    /// This contender does not poll in the meantime, although it might then get the lock sooner. With
+    /// 64 instances of one caller each, polling gains only 8% of throughput, and can double the CPU
+    /// time that Redis spends.
     pub(crate) fn next_in_line(&mut self, claim: Duration, now: Timestamp) {
         if matches!(self.cleanup, Cleanup::None | Cleanup::Certain) {
             self.cleanup = Cleanup::WakeNext;
