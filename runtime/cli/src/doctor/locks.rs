@@ -106,11 +106,11 @@ fn messages(locks: &LockClient, took: Duration) -> Finding {
     if took < LATE {
         return Finding::right("messages", format!("{text} at most"));
     }
-    Finding::wrong("messages", format!("{text}: waiters get no notification, and poll instead"))
-        .remedy(
-            "grant the permissions that the \"rights\" check names, or see the manual's page for \
-                 this store",
-        )
+    let causes = "either waiters get no notification and poll instead, or the store's disk is slow";
+    Finding::wrong("messages", format!("{text}: {causes}")).remedy(
+        "grant any permissions that the \"rights\" check names. If none are missing, check how long \
+         the store's disk takes to flush a write, and see the manual's page for this store",
+    )
 }
 
 async fn round_trip(locks: &LockClient, key: &LockKey) -> Result<Duration, LockError> {

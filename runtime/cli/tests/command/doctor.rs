@@ -340,3 +340,15 @@ fn server_with_tls_is_examined() {
     let by_url = format!("Valkey://localhost:{port}?ssl=true&tls_root_cert={cert}");
     assert_evicts(&examine(&place, &by_url).0, 1);
 }
+
+/// Slow flushes delay a server's replies, as this proxy does.
+#[test]
+fn slow_hand_over_names_the_disk_as_a_possible_cause() {
+    let server = RedisServer::start();
+    let proxy = testkit::Proxy::start(server.address());
+    proxy.delay_replies(std::time::Duration::from_millis(100));
+
+    let found = findings(&proxy.url());
+
+    assert!(remedy(&found, "wrong messages").contains("disk"), "{found:#?}");
+}
