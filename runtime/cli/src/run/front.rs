@@ -51,7 +51,9 @@ pub(super) fn run(options: &RunArguments) -> u8 {
                     if let Some(terminal) = terminal.filter(|_| code >= exit::LOST) {
                         terminal.restore();
                     }
-                    if is_interrupted && code == exit::BY_SIGNAL + 2 {
+                    // The first process of a container cannot die of its own SIGINT, and would
+                    // crash in the attempt.
+                    if is_interrupted && code == exit::BY_SIGNAL + 2 && std::process::id() != 1 {
                         // A shell only leaves its loop if the interrupted program dies of SIGINT.
                         let _ =
                             signal_hook::low_level::emulate_default_handler(Signal::SIGINT as i32);
@@ -161,8 +163,11 @@ fn end(status: ExitStatus, options: &RunArguments) -> u8 {
     let left = || processes::with_descendants(&processes::all(), |one| one.parent == Pid::this());
     kill_all(left, |_, _| ());
     let signal = status.signal().unwrap_or_default();
+    // Only on Linux does this process adopt the keeper's orphans, and so find them.
+    let fate =
+        if cfg!(target_os = "linux") { "was stopped" } else { "may run on without the lock" };
     say(format_args!(
-        "the process that held the lock was killed by signal {signal}: the command was stopped"
+        "the process that held the lock was killed by signal {signal}: the command {fate}"
     ));
     if let Ok(mut file) = StatusFile::create(options.status.as_deref()) {
         file.write(Outcome::Lost);

@@ -3,6 +3,7 @@
 use std::fmt::Display;
 use std::fs;
 use std::iter::successors;
+use std::process::{Command, Stdio};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -88,14 +89,18 @@ fn read(id: i32) -> Option<Process> {
 
 /// The fallback for systems without `/proc`.
 fn from_ps() -> Vec<Process> {
-    let output = std::process::Command::new("ps").args(["-A", "-o", "pid=,ppid=,stat="]).output();
+    let mut ps = Command::new("ps");
+    ps.args(["-A", "-o", "pid=,ppid=,stat="]).stdin(Stdio::null()).stderr(Stdio::null());
+    let Ok(ps) = ps.stdout(Stdio::piped()).spawn() else { return Vec::new() };
+    let (id_of_ps, output) = (Pid::from_raw(ps.id().cast_signed()), ps.wait_with_output());
     let text = output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned());
     let processes = text.iter().flat_map(|text| text.lines()).filter_map(|line| {
         let mut words = line.split_ascii_whitespace();
         let (id, parent) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
         Process::new(id, parent, words.next()?)
     });
-    processes.collect()
+    // `ps` lists itself. A caller that waits until it has no children would otherwise wait forever.
+    processes.filter(|one| one.id != id_of_ps).collect()
 }
 
 impl Process {
@@ -118,5 +123,14 @@ mod tests {
             assert_eq!(this.parent, Pid::parent());
         }
         assert!(is_ancestor(Pid::parent()) && !is_ancestor(Pid::this()));
+    }
+
+    #[test]
+    fn list_from_ps_does_not_have_that_ps() {
+        // Other tests have children of their own.
+        if testkit::ran_in_own_process() {
+            return;
+        }
+        assert!(from_ps().iter().all(|one| one.parent != Pid::this()));
     }
 }

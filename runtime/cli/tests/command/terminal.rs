@@ -132,6 +132,24 @@ fn ctrl_c_counts_once_and_ends_loops() {
 }
 
 #[test]
+#[ignore = "needs root on Linux, for a PID namespace: .ci/run network"]
+fn ctrl_c_ends_the_first_process_of_a_container_with_130() {
+    let place = Place::shared();
+    let terminal = Terminal::open(&place);
+    // As in a container, the first process leads a session of its own, which has the terminal.
+    let container = "unshare --pid --fork --mount-proc setsid --ctty";
+    let run = "distlock run $K -- sh -c 'echo > up; read x'";
+    terminal.enter(&format!("({container} {run}; echo $? > code)"));
+    place.wait_for("up");
+
+    terminal.press(CTRL_C);
+
+    place.wait_for("code");
+    assert_eq!(place.read("code"), "130\n");
+    assert!(place.is_free());
+}
+
+#[test]
 fn terminal_is_as_before_a_command_that_was_stopped() {
     let place = Place::shared();
     let terminal = Terminal::open(&place);
