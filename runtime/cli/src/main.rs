@@ -18,6 +18,7 @@ mod inspect;
 mod json;
 mod ls;
 mod pattern;
+mod reword;
 mod run;
 mod say;
 mod store;
@@ -75,7 +76,7 @@ fn with_client(
     block_on(async {
         let connected = builder?.connect().await;
         store::warn_of_mistakes(store, connected.as_ref().ok());
-        action(&connected.map_err(|error| store::explain(&error))?).await
+        action(&connected.map_err(|error| error.to_string())?).await
     })
 }
 

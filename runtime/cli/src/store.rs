@@ -4,9 +4,9 @@ use std::env::{self, VarError};
 use std::path::Path;
 use std::sync::OnceLock;
 
-use distlock::__private::{COMMAND_KEY_BYTES, TLS_FEATURES};
+use distlock::__private::COMMAND_KEY_BYTES;
+use distlock::LockClient;
 use distlock::settings::LockClientBuilder;
-use distlock::{LockClient, LockError};
 
 use crate::args::StoreArguments;
 use crate::say::say;
@@ -34,14 +34,6 @@ pub(crate) fn warn_of_mistakes(arguments: &StoreArguments, connected: Option<&Lo
             names.join(", ")
         ));
     }
-}
-
-/// The text of an error from building or connecting a client. A parameter can ask for TLS too, which
-/// only the library finds out, and the command has other names for features and settings.
-pub(crate) fn explain(error: &LockError) -> String {
-    let feature = "the feature \"tls\", which this distlock was built without: install it with \
-                   --features tls";
-    error.to_string().replace(TLS_FEATURES, feature).replace("min_replicas", "--min-replicas")
 }
 
 /// Rejects a URL that needs features missing from this build, and names them.

@@ -367,7 +367,7 @@ const REDISSON: &str = "redisson+";
 const FOR_ONE_REDIS: &str = "is for one Redis server, one that sentinels watch, or a cluster: use \
     redis://host:port/, redis-sentinel://host:port,host:port/service or redis-cluster://host:port,host:port";
 
-const SCHEMES: &str = "use redis://host:port/, rediss://host:port/, \
+const SCHEMES: &str = "use redis://host:port/, rediss://host:port/, unix:///path/to/redis.sock, \
     redis-sentinel://host:port,host:port/service, redis-cluster://host:port,host:port, \
     redlock://h1,h2,h3/, postgres://host/database, mysql://host/database, etcd://h1,h2,h3/, \
     zookeeper://h1,h2,h3/path, file:///folder/for/locks or memory:";

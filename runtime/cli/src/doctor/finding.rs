@@ -5,6 +5,7 @@ use std::io::{self, IsTerminal, Write, stdout};
 use serde_json::json;
 use unicode_width::UnicodeWidthStr;
 
+use crate::reword::reword;
 use crate::table::width;
 use crate::text::visible;
 
@@ -35,15 +36,15 @@ enum State {
 
 impl Finding {
     pub(super) fn right(what: &'static str, text: impl Into<String>) -> Self {
-        Self { what, state: State::Right, text: text.into(), remedy: None }
+        Self { what, state: State::Right, text: reword(&text.into()), remedy: None }
     }
 
     pub(super) fn note(what: &'static str, text: impl Into<String>) -> Self {
-        Self { what, state: State::Note, text: text.into(), remedy: None }
+        Self { what, state: State::Note, text: reword(&text.into()), remedy: None }
     }
 
     pub(super) fn wrong(what: &'static str, text: impl Into<String>) -> Self {
-        Self { what, state: State::Wrong, text: text.into(), remedy: None }
+        Self { what, state: State::Wrong, text: reword(&text.into()), remedy: None }
     }
 
     pub(super) fn remedy(self, remedy: impl Into<String>) -> Self {

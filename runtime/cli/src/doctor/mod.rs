@@ -25,7 +25,7 @@ pub(crate) async fn examine(
 ) -> Result<u8, String> {
     let url = store::url(store)?;
     // A URL that cannot work is refused before anything is sent.
-    let locks = store::builder(store)?.build().map_err(|error| store::explain(&error))?;
+    let locks = store::builder(store)?.build().map_err(|error| error.to_string())?;
     let mut findings = match locks.address().split(':').next() {
         #[cfg(feature = "mysql")]
         Some("mysql" | "mariadb") => mysql::check(&url).await,

@@ -21,6 +21,7 @@ use super::signals::{self, NOTICE, Received, STOPPED, stopping};
 use super::unreleased;
 use crate::args::{RunArguments, StoreArguments};
 use crate::exit;
+use crate::reword::for_run;
 use crate::say::say;
 use crate::store;
 
@@ -125,7 +126,7 @@ impl Keeper<'_> {
             connected = connecting => {
                 store::warn_of_mistakes(store, connected.as_ref().ok());
                 connected.map_err(|error| {
-                    say(store::explain(&error));
+                    say(for_run(&error, self.options));
                     Outcome::Failed
                 })
             }

@@ -10,6 +10,7 @@ use tokio::time::{sleep, timeout};
 use super::nested::{Joined, Outer, join};
 use super::outcome::Outcome;
 use crate::args::RunArguments;
+use crate::reword::for_run;
 use crate::say::say;
 
 /// The lock that the command runs under. `own` is `None` if an enclosing `distlock run` holds it.
@@ -42,7 +43,9 @@ impl Patience {
             Some(Duration::ZERO) => FOR_STORE_IN_ONE_TRY,
             Some(wait) => wait,
         };
-        wait.saturating_sub(self.start.elapsed())
+        // In whole milliseconds, since an error may show this time.
+        let elapsed = self.start.elapsed().as_millis().try_into().unwrap_or(u64::MAX);
+        wait.saturating_sub(Duration::from_millis(elapsed))
     }
 
     fn for_lock(self) -> Option<Duration> {
@@ -138,7 +141,7 @@ fn refusal(error: &LockError, options: &RunArguments) -> Outcome {
     // Stay quiet for a single try: a busy lock is expected, and cron would mail the message each
     // time.
     if options.wait.is_some() || stderr().is_terminal() {
-        say(error);
+        say(for_run(error, options));
     }
     Outcome::Busy
 }

@@ -12,6 +12,7 @@ use self::screen::{Key, Screen};
 use self::view::{Action, View};
 use crate::args::{StoreArguments, WatchArguments};
 use crate::pattern::Pattern;
+use crate::reword::reword;
 use crate::{store, unlock};
 
 mod screen;
@@ -75,7 +76,7 @@ fn end_hold(
                 monitor.forget(&holder);
                 unlock::describe(&holder, unlocked)
             }
-            Err(error) => error.to_string(),
+            Err(error) => reword(&error.to_string()),
         };
         let _ = tell.send(text);
     });

@@ -2,6 +2,7 @@
 
 // Each promise has a test that was seen to fail without it.
 
+mod advice;
 mod diagnosis;
 mod doctor;
 #[cfg(feature = "mysql")]
