@@ -134,9 +134,12 @@ pub(crate) fn freeze(child: &Child) {
 /// Waits until `child` has stopped. Returns false if it has exited instead.
 fn stops(child: &Child) -> bool {
     let (start, pid) = (Instant::now(), Pid::from_child(child));
+    // Without `EXITED`, macOS reports a child that has exited as unchanged. `NOWAIT` leaves that
+    // exit for `Child::wait`.
+    let changes = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
     loop {
-        match waitid(WaitId::Pid(pid), WaitIdOptions::STOPPED | WaitIdOptions::NOHANG) {
-            Ok(Some(_)) => return true,
+        match waitid(WaitId::Pid(pid), changes | WaitIdOptions::NOHANG) {
+            Ok(Some(status)) => return status.stopped(),
             Ok(None) => assert!(start.elapsed() < STANDS_WITHIN, "child {pid:?} does not stop"),
             Err(Errno::CHILD) => return false,
             Err(error) => panic!("cannot wait for child {pid:?}: {error}"),
