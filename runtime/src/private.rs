@@ -162,6 +162,8 @@ pub trait FromLockError: Sized {
 
 #[diagnostic::do_not_recommend]
 impl<T, E: From<LockError>> FromLockError for Result<T, E> {
+    // An error type that records its location gets that of the user's function.
+    #[track_caller]
     fn from_lock_error(error: LockError) -> Self {
         Err(error.into())
     }
@@ -180,6 +182,7 @@ pub trait FromLostLock: Sized {
 
 #[diagnostic::do_not_recommend]
 impl<T: FromLockError> FromLostLock for T {
+    #[track_caller]
     fn from_lost_lock(error: LockError) -> Self {
         T::from_lock_error(error)
     }

@@ -6,6 +6,7 @@
 //! | `every_option` | many options together, in any order |
 //! | `option_values` | options with a choice, in each of their values; what wins over what |
 //! | `if_busy` | the value for a busy lock |
+//! | `error_location` | the location that an error type records |
 //! | `parameters` | patterns, placeholders into them, and when arguments are dropped |
 //! | `shapes` | receivers, generics, borrows, every way out of a function |
 //! | `syntax` | values, names and types whose spelling could mislead the macro |
@@ -29,6 +30,7 @@ mod axum;
 mod conflicts;
 #[cfg(feature = "full")]
 mod coverage;
+mod error_location;
 mod every_option;
 mod if_busy;
 mod jobs;

@@ -239,3 +239,14 @@ async fn method_whose_value_is_not_send_is_cancelled_by_a_loss() {
     let error = outcome.expect("the loss wakes the call").unwrap_err();
     assert_eq!(error.kind(), LockErrorKind::Lost { completed: false });
 }
+
+#[tokio::test]
+async fn future_with_a_scoped_default_can_be_spawned() {
+    #[distributed_lock(key = "k")]
+    async fn locked() -> Result<u8, LockError> {
+        Ok(7)
+    }
+    let locks = LockClient::in_memory();
+
+    assert_eq!(tokio::spawn(locks.scope_default(locked())).await.unwrap().unwrap(), 7);
+}

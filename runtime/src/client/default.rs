@@ -76,7 +76,7 @@ impl LockClient {
     /// # Ok(())
     /// # }
     /// ```
-    pub fn scope_default<F: Future>(&self, future: F) -> impl Future<Output = F::Output> {
+    pub fn scope_default<F: Future>(&self, future: F) -> impl Future<Output = F::Output> + use<F> {
         SCOPED.scope(self.clone(), future)
     }
 
