@@ -1,5 +1,5 @@
-# On Linux this only calls .ci/run, so that a clone can run the same checks. actionlint accepts this file,
-# but it has not run on GitHub yet.
+# The job "checks" only calls .ci/run, so that a clone can run the same checks. actionlint accepts this
+# file, but it has not run on GitHub yet.
 name: CI
 
 on:
@@ -75,6 +75,30 @@ jobs:
       - run: cargo fetch --locked
       - run: .ci/run ${{ matrix.stages }}
 
+  # The README's commands. Untried: for aarch64, only the portable tests have run, under qemu-user.
+  arm:
+    runs-on: ubuntu-24.04-arm
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v6
+      - run: rustup default ${{ env.RUST }}
+      - run: cargo run --locked -p distlock-examples --example oversell
+      # Installs redis-server, and runs the tests of `cargo test`.
+      - run: ./tests/run
+
+  # The portable tests, on memory and on Redis. Untried: they have not run with musl.
+  musl:
+    runs-on: ubuntu-latest
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v6
+      - run: rustup default ${{ env.RUST }}
+      - run: rustup target add x86_64-unknown-linux-musl
+      - run: ./tests/run --install redis
+      - run: >-
+          ./tests/portable/with-redis
+          cargo test --locked -p distlock-portable --target x86_64-unknown-linux-musl -- --include-ignored
+
   # The README's commands. Untried: for macOS, the code has only been type-checked.
   macos:
     runs-on: macos-latest
@@ -86,7 +110,7 @@ jobs:
       # With the system's bash 3.2, even if Homebrew has a newer one.
       - run: /bin/bash tests/run
 
-  # Untried: the example has run only under Wine. The tests need Unix.
+  # Untried: the example and the portable tests have run only under Wine. The other tests need Unix.
   windows:
     runs-on: windows-latest
     timeout-minutes: 60
@@ -94,4 +118,6 @@ jobs:
       - uses: actions/checkout@v6
       - run: rustup default ${{ env.RUST }}
       - run: cargo run --locked -p distlock-examples --example oversell
+      # On memory only, since the runner has no Redis.
+      - run: cargo test --locked -p distlock-portable
       - run: cargo build --locked -p distlock-examples --examples --all-features
