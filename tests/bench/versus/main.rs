@@ -11,6 +11,7 @@ mod bench;
 mod child;
 mod clock;
 mod contestant;
+mod disk;
 mod distance;
 mod figures;
 mod job;
@@ -33,12 +34,16 @@ fn main() -> ExitCode {
         scenario::work(&job);
         return ExitCode::SUCCESS;
     }
-    match Options::from_arguments(&arguments) {
-        Ok(options) => scenario::measure(&mut Bench::new(options)),
-        Err(text) => {
-            eprintln!("{text}");
-            return ExitCode::FAILURE;
-        }
+    if let Err(text) = measure(&arguments) {
+        eprintln!("{text}");
+        return ExitCode::FAILURE;
     }
     ExitCode::SUCCESS
+}
+
+fn measure(arguments: &[String]) -> Result<(), String> {
+    let options = Options::from_arguments(arguments)?;
+    println!("{}", disk::describe()?);
+    scenario::measure(&mut Bench::new(options));
+    Ok(())
 }

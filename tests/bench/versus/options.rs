@@ -1,5 +1,7 @@
 //! Command-line options.
 
+use testkit::storage::NAMED;
+
 use crate::contestant::Name;
 use crate::scenario;
 
@@ -105,7 +107,8 @@ fn usage() -> String {
         "cargo bench -p distlock-bench --bench versus \
          [-- [--quick] [--rounds N] [--tasks N,...] [--only contestant,...] [scenario ...]]\n\
          scenarios, by their names or the beginning of several: {}\n\
-         contestants: {}",
+         contestants: {}\n\
+         set {NAMED} to a folder on a disk to run Redis with `appendfsync always`",
         scenario::names().join(", "),
         Name::ALL.map(Name::text).join(", ")
     )

@@ -3,7 +3,7 @@
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 
-use testkit::RedisServer;
+use testkit::{RedisServer, storage};
 
 /// A server on a free port, killed on drop.
 #[derive(Debug)]
@@ -13,8 +13,11 @@ pub(crate) struct Server {
 }
 
 impl Server {
+    /// With `DISTLOCK_SERVERS_IN`, the server has the settings that `deploying.md` recommends. Of
+    /// those, `noeviction` is Redis's default.
     pub(crate) fn start() -> Self {
-        let server = RedisServer::with_arguments(&[]);
+        let server =
+            if storage::is_durable() { RedisServer::durable() } else { RedisServer::start() };
         let stream = TcpStream::connect(server.address()).expect("the server runs");
         stream.set_nodelay(true).expect("a socket of ours");
         Self { server, questions: BufReader::new(stream) }
