@@ -48,6 +48,10 @@ impl Distlock {
         self.request(key).acquire().await.expect("waits long enough")
     }
 
+    pub(super) async fn hold_within(&self, key: u64, wait: Duration) -> Option<LockGuard> {
+        self.request(key).wait(wait).acquire().await.ok()
+    }
+
     pub(super) async fn hold_alone(&self, key: u64) -> LockGuard {
         self.plain(key).acquire().await.expect("waits long enough")
     }

@@ -317,6 +317,15 @@ impl Contestant {
         }
     }
 
+    /// Acquires the lock, or gives up after `wait`.
+    pub(crate) async fn hold_within(&self, key: u64, wait: Duration) -> Option<Guard> {
+        match self {
+            Self::Distlock(locks) => locks.hold_within(key, wait).await.map(Guard::Distlock),
+            Self::Rslock(locks) => locks.hold_within(key, wait).await.map(Guard::Rslock),
+            _ => unreachable!("no scenario limits its wait"),
+        }
+    }
+
     /// Acquires a reader-writer lock exclusively.
     pub(crate) async fn hold_alone(&self, key: u64) -> Guard {
         match self {

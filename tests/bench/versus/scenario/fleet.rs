@@ -14,7 +14,7 @@ use tokio::task::{JoinSet, spawn_blocking};
 use super::{LEASE, runtime};
 use crate::bench::Bench;
 use crate::clock::now_ns;
-use crate::contestant::{Contestant, Name};
+use crate::contestant::{Contestant, Guard, Name};
 use crate::figures::Figures;
 use crate::job::Job;
 use crate::statistics::percentile;
@@ -26,6 +26,11 @@ pub(super) fn measure_one_key(scenario: &'static str, bench: &mut Bench) {
         let title = format!("{scenario}-{instances}x{}", CALLERS / instances);
         measure(&title, scenario, bench, instances);
     }
+}
+
+/// Calls for one key arrive at random, faster than a polling lock serves them.
+pub(super) fn measure_peak(scenario: &'static str, bench: &mut Bench) {
+    measure(scenario, scenario, bench, 64);
 }
 
 /// An ordinary day in a shop: calls arrive at random, and a few of many keys are popular.
@@ -46,10 +51,26 @@ pub(super) fn work_one_key(job: &Job) {
     report(until_ns, &runtime.block_on(callers.join_all()).concat());
 }
 
+pub(super) fn work_peak(job: &Job) {
+    work_arrivals(job, &PEAK);
+}
+
 pub(super) fn work_many_keys(job: &Job) {
+    work_arrivals(job, &MANY_KEYS);
+}
+
+/// Calls that arrive at random times and instances, whether or not earlier calls have finished.
+struct Arrivals {
+    per_second: f64,
+    keys: u32,
+    work: Duration,
+}
+
+fn work_arrivals(job: &Job, arrivals: &Arrivals) {
+    let Arrivals { per_second, keys, work } = *arrivals;
     let runtime = runtime(job);
     let fleet = runtime.block_on(connect(job));
-    let keys = Zipf::new(KEYS);
+    let keys = Zipf::new(keys);
     // A fixed seed gives every contestant the same arrivals.
     let mut random = Rng::with_seed(1);
     station::ready();
@@ -61,12 +82,18 @@ pub(super) fn work_many_keys(job: &Job) {
         let instance = Arc::clone(&fleet[random.usize(..fleet.len())]);
         let key = keys.draw(&mut random);
         // The wait counts from when the call was due, so that a stall cannot hide itself.
-        let arrival = async move { call(&instance, key, MANY_KEYS_WORK, due_ns).await };
+        let arrival = async move {
+            let guard = instance.hold_within(key, WAIT).await?;
+            Some(finish_call(&instance, guard, work, due_ns).await)
+        };
         calls.spawn_on(arrival, runtime.handle());
         // Independent arrivals have exponentially distributed gaps.
-        due_ns += (-(1.0 - random.f64()).ln() * 1e9 / ARRIVALS_PER_SECOND) as u64;
+        due_ns += (-(1.0 - random.f64()).ln() * 1e9 / per_second) as u64;
     }
-    report(until_ns, &runtime.block_on(calls.join_all()));
+    let arrived = calls.len();
+    let served: Vec<_> = runtime.block_on(calls.join_all()).into_iter().flatten().collect();
+    station::report("failed", &[(arrived - served.len()) as f64]);
+    report(until_ns, &served);
 }
 
 fn measure(title: &str, scenario: &'static str, bench: &mut Bench, instances: usize) {
@@ -77,7 +104,9 @@ fn measure(title: &str, scenario: &'static str, bench: &mut Bench, instances: us
         let job = Job::new(scenario, name, &url).with("window_ms", window_ms);
         let outcome = round.run(bench, &[job.with("instances", instances as u64)]);
         let waits: Vec<_> = outcome.rows("wait_ns").map(|row| row[0] / 1e6).collect();
-        let calls = waits.len() as f64;
+        // Only random arrivals can fail: callers in a loop wait without a limit.
+        let failed = outcome.rows("failed").next().map_or(0.0, |row| row[0]);
+        let calls = waits.len() as f64 + failed;
         if let Some(commands) = outcome.commands {
             figures.add(name, "commands/call", commands / calls);
             return;
@@ -85,6 +114,8 @@ fn measure(title: &str, scenario: &'static str, bench: &mut Bench, instances: us
         figures.add(name, "calls/s", outcome.sum("in_window") * 1e3 / window_ms as f64);
         figures.add(name, "wait p50 ms", percentile(&waits, 0.5));
         figures.add(name, "wait p99 ms", percentile(&waits, 0.99));
+        figures.add(name, "calls", calls);
+        figures.add(name, "failed", failed);
     });
     figures.print();
 }
@@ -110,13 +141,15 @@ struct Call {
 async fn call_until(instance: Arc<Contestant>, until_ns: u64) -> Vec<Call> {
     let mut calls = Vec::new();
     while now_ns() < until_ns {
-        calls.push(call(&instance, 0, ONE_KEY_WORK, now_ns()).await);
+        let asked_ns = now_ns();
+        let guard = instance.hold(0).await;
+        calls.push(finish_call(&instance, guard, ONE_KEY_WORK, asked_ns).await);
     }
     calls
 }
 
-async fn call(instance: &Contestant, key: u64, work: Duration, asked_ns: u64) -> Call {
-    let guard = instance.hold(key).await;
+/// Works under a lock that has just been granted, and releases it.
+async fn finish_call(instance: &Contestant, guard: Guard, work: Duration, asked_ns: u64) -> Call {
     let granted_ns = now_ns();
     // A thread does the waiting, since tokio's timers round up to whole milliseconds.
     spawn_blocking(move || thread::sleep(work)).await.expect("sleeping does not panic");
@@ -158,6 +191,8 @@ impl Zipf {
 const CALLERS: usize = 64;
 const ONE_KEY_WORK: Duration = Duration::from_millis(2);
 
-const KEYS: u32 = 10_000;
-const ARRIVALS_PER_SECOND: f64 = 1_000.0;
-const MANY_KEYS_WORK: Duration = Duration::from_millis(5);
+const PEAK: Arrivals = Arrivals { per_second: 300.0, keys: 1, work: ONE_KEY_WORK };
+const MANY_KEYS: Arrivals =
+    Arrivals { per_second: 1_000.0, keys: 10_000, work: Duration::from_millis(5) };
+/// How long a random arrival waits before it fails: distlock's default.
+const WAIT: Duration = Duration::from_secs(3);

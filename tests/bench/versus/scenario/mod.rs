@@ -87,7 +87,7 @@ fn with_contestant<F: Future<Output = ()>>(job: &Job, body: impl FnOnce(Contesta
 const LEASE: Duration = Duration::from_secs(10);
 const LONGEST_JOB: Duration = Duration::from_secs(90);
 
-static ALL: [Scenario; 18] = [
+static ALL: [Scenario; 19] = [
     Scenario { name: "uncontended", measure: uncontended::measure, work: uncontended::work },
     Scenario {
         name: "uncontended-one-thread",
@@ -103,6 +103,7 @@ static ALL: [Scenario; 18] = [
     Scenario { name: "contended-rate", measure: contended::measure_rate, work: contended::work },
     Scenario { name: "flash-sale", measure: flash_sale::measure, work: flash_sale::work },
     Scenario { name: "fleet-one-key", measure: fleet::measure_one_key, work: fleet::work_one_key },
+    Scenario { name: "fleet-peak", measure: fleet::measure_peak, work: fleet::work_peak },
     Scenario {
         name: "fleet-many-keys",
         measure: fleet::measure_many_keys,
