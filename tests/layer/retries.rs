@@ -1,6 +1,7 @@
 //! Interrupted work gets a response that HTTP clients do not repeat. `tests/peers` tries real ones.
 
 use std::future::pending;
+use std::io;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -20,10 +21,12 @@ use crate::kit::{LONG, ask, grpc, hold, holds, post, waiters, with_header};
 
 include!("../recipes/printed/unknown_outcome.rs");
 
-/// The ways in which a streamed response fails before its first byte.
+/// The ways in which a streamed response fails before the server has sent anything.
 #[derive(Clone, Copy, Debug)]
 enum Failure {
     LayerFindsTheLoss,
+    /// A compression layer turns the first `Pending` after a chunk into output, and is polled again.
+    LayerFindsTheLossAfterAChunk,
     ReleaseFindsTheLoss,
     StreamFindsTheLoss,
 }
@@ -32,16 +35,26 @@ fn failing(failure: Failure) -> Router {
     let store = Store::memory();
     let lock = LockLayer::new(&store.client(), "sale").hold(Hold::UntilBodyEnd);
     let lock = match failure {
-        Failure::LayerFindsTheLoss => lock,
+        Failure::LayerFindsTheLoss | Failure::LayerFindsTheLossAfterAChunk => lock,
         Failure::ReleaseFindsTheLoss => lock.on_lost(OnLost::Signal).strict(),
         Failure::StreamFindsTheLoss => lock.on_lost(OnLost::Signal),
     };
     let sell = async move |held: HeldLock| {
-        store.remove("sale").await;
-        let lost = held.extend(LONG).await.unwrap_err();
+        let losing = async move {
+            store.remove("sale").await;
+            held.extend(LONG).await.unwrap_err()
+        };
         let body = match failure {
-            Failure::StreamFindsTheLoss => Body::from_stream(stream::iter([Err::<&str, _>(lost)])),
-            _ => Body::from("sold ".repeat(20)),
+            Failure::LayerFindsTheLoss | Failure::ReleaseFindsTheLoss => {
+                losing.await;
+                Body::from("sold ".repeat(20))
+            }
+            Failure::LayerFindsTheLossAfterAChunk => {
+                Body::from_stream(stream::once(losing.map(|_| io::Result::Ok("sold"))))
+            }
+            Failure::StreamFindsTheLoss => {
+                Body::from_stream(stream::once(losing.map(Err::<&str, _>)))
+            }
         };
         (StatusCode::CREATED, body)
     };
@@ -50,9 +63,12 @@ fn failing(failure: Failure) -> Router {
 
 #[tokio::test]
 async fn status_arrives_before_a_streamed_response_is_cut_off() {
-    use Failure::{LayerFindsTheLoss, ReleaseFindsTheLoss, StreamFindsTheLoss};
-
-    for failure in [LayerFindsTheLoss, ReleaseFindsTheLoss, StreamFindsTheLoss] {
+    for failure in [
+        Failure::LayerFindsTheLoss,
+        Failure::LayerFindsTheLossAfterAChunk,
+        Failure::ReleaseFindsTheLoss,
+        Failure::StreamFindsTheLoss,
+    ] {
         for version in [Version::Http1, Version::Http2] {
             let compressed = failing(failure).layer(CompressionLayer::new());
             for (app, is_compressed) in [(failing(failure), false), (compressed, true)] {
