@@ -125,7 +125,7 @@ impl Leader {
     /// other locks](crate::guide::leader#work-that-takes-other-locks) must therefore stop earlier.
     ///
     /// A lost lock always cancels the work, whatever `on_lost` says. If the work uses sqlx, [protect
-    /// its `begin()`](crate::guide::guarantees#lock-then-connection-then-transaction).
+    /// its `begin()`](crate::guide::recipes#protecting-an-sqlx-transaction).
     ///
     /// # Cancel safety
     ///
