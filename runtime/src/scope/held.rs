@@ -54,8 +54,9 @@ impl HeldLock {
     /// Whether the lock, or any of several keys, is known to have ended: it has expired, was taken
     /// over, has reached `max_hold`, or was released. Once true, it stays true.
     ///
-    /// It checks the local deadline, so it notices a lease that ended while the process was frozen.
-    /// But it does not ask the store, so `false`
+    /// It checks the local deadline, so it notices a lease that ended while the process was frozen,
+    /// unless the clock stopped too, as it can in a paused virtual machine. It does not ask the
+    /// store, so `false`
     /// [does not rule out a second holder](crate::guide::guarantees#not-guaranteed).
     #[must_use]
     pub fn is_lost(&self) -> bool {

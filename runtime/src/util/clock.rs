@@ -1,8 +1,10 @@
 //! The clocks by which leases and schedules are judged.
 //!
 //! Validity of a hold is judged on a clock that also counts suspend: a machine that slept past the
-//! lease must find its locks lost at the first check. The memory store uses tokio's clock instead,
-//! so that a test under paused time can move it.
+//! lease must find its locks lost at the first check. A hypervisor that pauses a virtual machine
+//! can stop even this clock, and then only the store can report the loss.
+//!
+//! The memory store uses tokio's clock instead, so that a test under paused time can move it.
 
 use std::ops::{Add, Sub};
 use std::sync::LazyLock;
