@@ -274,7 +274,11 @@ impl LockClientBuilder {
     }
 
     /// Puts `<namespace>:` before every key, so that applications or environments on one server do
-    /// not share locks.
+    /// not share locks. On Redis, choose a prefix that no data uses, or clearing that data by a
+    /// pattern deletes held locks too.
+    ///
+    /// Different namespaces do not exclude each other, so add or change the namespace of a running
+    /// service [in two steps](crate::guide::coming_from#moving-to-another-store).
     ///
     /// Defaults to none.
     pub fn namespace(self, namespace: impl Into<String>) -> Self {
