@@ -10,7 +10,7 @@ use distlock::{
     LockClient, LockError, LockErrorKind, LockKey, LockRequest, distributed_lock, lock_template,
 };
 use testkit::http;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tower::ServiceExt;
 
 const LIMIT: Duration = Duration::from_secs(5);
@@ -80,6 +80,29 @@ async fn limit_below_the_minimum_or_below_its_own_lease_is_refused() {
         let text = error.to_string();
         assert!(text.starts_with("max_hold is") && text.contains(words), "{text}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn nested_max_hold_limits_each_step_and_not_their_sum() {
+    #[distributed_lock(key = "report")]
+    async fn report(steps: &[Duration]) -> Result<(), LockError> {
+        for &length in steps {
+            step(length).await?;
+        }
+        Ok(())
+    }
+    #[distributed_lock(key = "report", max_hold = "5s")]
+    async fn step(length: Duration) -> Result<(), LockError> {
+        sleep(length).await;
+        Ok(())
+    }
+    let locks = LockClient::in_memory();
+
+    locks.scope_default(report(&[LIMIT / 2; 10])).await.unwrap();
+    let error = locks.scope_default(report(&[LIMIT / 2, LIMIT * 2])).await.unwrap_err();
+
+    assert_eq!(error.kind(), LockErrorKind::HoldLimit, "{error}");
+    assert_eq!(locks.holder(key()).await.unwrap(), None);
 }
 
 fn key() -> LockKey {

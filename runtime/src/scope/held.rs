@@ -137,8 +137,11 @@ impl HeldLock {
         self.frames().map(Frame::remaining).min().unwrap_or_default()
     }
 
-    /// Renews the lock now for `lease`, which later renewals also use. The lock never lasts beyond
-    /// `max_hold`, and a shorter lease does not reduce the time that it already has.
+    /// Renews the lock now for `lease`, which later renewals also use. A shorter lease does not
+    /// reduce the time that the lock already has.
+    ///
+    /// It never postpones `max_hold`: the call returns `Ok`, and the lock still ends at that limit.
+    /// You can [limit each step](crate::guide::coming_from#what-replaces-the-ttl) instead.
     ///
     /// # Cancel safety
     ///
