@@ -14,6 +14,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use distlock::testing::MemoryStore;
 use distlock::{LockClient, LockError, LockErrorKind, distributed_lock};
+use testkit::logged::ThreadLog;
 use testkit::woken_within;
 use tokio::time::sleep;
 
@@ -212,6 +213,30 @@ async fn instrument_works_above_and_below() {
         assert!(above_instrument(&client, 1, (2, 3)).await.unwrap());
     })
     .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn instrument_logs_a_refusal_only_from_below() {
+    // A `ThreadLog` collects only targets that begin with "distlock".
+    #[tracing::instrument(target = "distlock_user", err)]
+    #[distributed_lock(key = "busy")]
+    async fn above() -> Result<(), LockError> {
+        Ok(())
+    }
+    #[distributed_lock(key = "busy")]
+    #[tracing::instrument(target = "distlock_user", err)]
+    async fn below() -> Result<(), LockError> {
+        Ok(())
+    }
+    let store = MemoryStore::new();
+    store.insert_foreign("busy", "another holder", Some(Duration::from_secs(60)));
+    let client = LockClient::builder().memory_store(store).build().unwrap();
+    let log = ThreadLog::listen();
+    let is_logged =
+        |error: LockError| log.take().iter().any(|entry| entry.field("error") == error.to_string());
+
+    assert!(!is_logged(client.scope_default(above()).await.unwrap_err()));
+    assert!(is_logged(client.scope_default(below()).await.unwrap_err()));
 }
 
 /// `async_trait` needs a future that is `Send`, so this method does not get the usual locked future.
