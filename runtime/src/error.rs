@@ -298,7 +298,8 @@ impl LockError {
     }
 
     /// How long to wait before retrying, if known. For a `Timeout`, this is the holder's remaining
-    /// lease when last seen; a holder that is still working will renew it.
+    /// lease when last seen; a holder that is still working will renew it. A try-lock usually does
+    /// not learn that time, but [`LockClient::holder`](crate::LockClient::holder) returns it.
     #[must_use]
     pub fn retry_after(&self) -> Option<Duration> {
         self.0.retry_after

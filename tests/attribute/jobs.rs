@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use distlock::settings::LockOptions;
 use distlock::testing::MemoryStore;
-use distlock::{LockClient, LockError, LockErrorKind, distributed_lock, lock_template};
+use distlock::{LockClient, LockError, LockErrorKind, LockKey, distributed_lock, lock_template};
 
 use super::held;
 
@@ -32,6 +32,17 @@ async fn job_runs_once_while_its_key_stays() {
     assert_eq!(nightly(&client, true).await.unwrap_err().kind(), LockErrorKind::Timeout);
     tokio::time::sleep(Duration::from_millis(200)).await;
     assert!(nightly(&client, true).await.is_ok());
+}
+
+#[tokio::test(start_paused = true)]
+async fn holder_returns_what_is_left_of_min_hold() {
+    let client = LockClient::in_memory();
+    nightly(&client, true).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(12)).await;
+
+    let (_, left) = client.holder(LockKey::literal("jobs:nightly")).await.unwrap().unwrap();
+
+    assert_eq!(left.as_secs(), 18);
 }
 
 #[tokio::test(start_paused = true)]

@@ -305,7 +305,8 @@ impl Job {
     ///
     /// # Errors
     ///
-    /// The errors of [`run`](Self::run), and a rejection that outlasts `max_lateness`.
+    /// The errors of [`run`](Self::run), and a rejection that outlasts `max_lateness`. Work that
+    /// fails returns `Ok` with [`Failed`](TickOutcome::Failed), so check the outcome.
     ///
     /// # Examples
     ///
