@@ -292,7 +292,8 @@ impl LockClientBuilder {
         Self { instance: Some(instance.into()), ..self }
     }
 
-    /// See [`LockOptions::wait`]. Defaults to 3 seconds.
+    /// Sets every lock's default [`wait`](LockOptions::wait), and also how long
+    /// [`connect`](Self::connect) retries. Defaults to 3 seconds.
     pub fn wait(self, wait: Duration) -> Self {
         Self { defaults: self.defaults.wait(wait), ..self }
     }
