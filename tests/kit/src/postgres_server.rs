@@ -128,7 +128,7 @@ impl PostgresServer {
     /// so many `sessions` for each database. It ends with the process.
     pub fn url_through_pooler(&self, database: &str, sessions: usize) -> String {
         self.pooler.call_once(|| {
-            at_exit::stop(&start_pooler(&self.folder, sessions), "KILL", &self.folder)
+            at_exit::stop(&start_pooler(&self.folder, sessions), "KILL", &self.folder);
         });
         let url = self.url_at(POOLER_PORT, database);
         eventually_blocking("the pooler answers", START_LIMIT, || {
