@@ -151,7 +151,7 @@ where
                             Some(frame)
                         }
                         Ok(Poll::Ready(Some(Err(error)))) => {
-                            // This may be a lost lock too, which the inner body has found itself.
+                            // Delay the inner body's errors too, since they may also report a lost lock.
                             state.set(State::failing(error));
                             continue;
                         }

@@ -58,7 +58,7 @@ fn pinned(config: &PostgresConfig, lock_wait: Duration) -> Vec<(&'static str, St
         // Autovacuum usually finds the tables nearly empty, so the server would plan to scan them. A
         // session keeps its plans, and each lock would then read a whole table while that grows.
         ("enable_seqscan", "'off'".to_owned()),
-        // A scan that cannot be avoided now looks so costly that the server would compile its statement.
+        // That gives an unavoidable scan a huge estimated cost, which would trigger slow JIT compilation.
         ("jit", "'off'".to_owned()),
     ];
     if !config.sets_commit_mode {

@@ -138,8 +138,8 @@ async fn greet(
 ) -> StoreResult<Option<Dialed>> {
     dialer.sockets.connection = Some(Arc::clone(state));
     let dialed = dialer.dial(&found.info, Some(Arc::new(PushReceiver::new(state)))).await;
-    // A refusal counts too, since the abandoned sockets may be what fills the server. But an
-    // address that TCP cannot reach says nothing about a server that stalls at another address.
+    // Reset the abandoned sockets even if Redis rejects us, since they may be what fills the server.
+    // Keep them if TCP has not connected here: Redis may stall at another address, with releases unread.
     if dialer.sockets.address.is_some_and(|it| dialer.sockets.tcp_connected.lock().contains(&it)) {
         dialer.sockets.abandoned.note_reached(state.address(), Clock::Boot.now());
     }

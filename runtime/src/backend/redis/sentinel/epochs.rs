@@ -82,9 +82,9 @@ impl Epochs {
 
     /// Converts a sentinel's epoch into ours.
     ///
-    /// A recreated sentinel can learn the former epoch from its peers, so a rise for the known primary
-    /// first takes the offset back. If the rise counted as a failover, releases on the connections
-    /// opened before it would count as unanswered.
+    /// A recreated sentinel can learn the former epoch from its peers. So if the epoch rises while the
+    /// primary stays the same, the offset shrinks by that rise. Otherwise the rise would look like a
+    /// failover, and replies to releases on open connections would be distrusted as a former primary's.
     fn add_offset(&mut self, found: &mut FoundServer) {
         if self.is_known(found) {
             self.raised_by = self.raised_by.min(self.latest.saturating_sub(found.epoch));
