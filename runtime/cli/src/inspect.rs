@@ -8,6 +8,7 @@ use distlock::{LockClient, LockKey};
 use crate::args::InspectArguments;
 use crate::json;
 use crate::pattern::Pattern;
+use crate::reword::explain;
 use crate::say::{say, written};
 use crate::table::{paint, word};
 use crate::text::{kind, remaining, time, visible, who};
@@ -18,7 +19,7 @@ pub(crate) async fn inspect(
 ) -> Result<u8, String> {
     let key = LockKey::verbatim(arguments.key.clone());
     let lock = locks.diagnose(key, arguments.observe.time()).await;
-    let lock = lock.map_err(|error| error.to_string())?;
+    let lock = lock.map_err(|error| explain(&error))?;
     if arguments.json {
         written(json::print(&json::status(&lock)))?;
     } else {

@@ -8,6 +8,7 @@ use distlock::survey::LockReport;
 
 use crate::args::ListArguments;
 use crate::pattern::Pattern;
+use crate::reword::explain;
 use crate::say::{say, written};
 use crate::text::visible;
 use crate::{inspect, json, table};
@@ -18,7 +19,7 @@ pub(crate) async fn list(locks: &LockClient, arguments: &ListArguments) -> Resul
     let mut progress = Progress { begun_at: Instant::now(), shown_at: None, pages: 0 };
     let overview = survey.once_paced(|found| progress.page_read(found)).await;
     progress.clear();
-    let mut overview = overview.map_err(|error| error.to_string())?;
+    let mut overview = overview.map_err(|error| explain(&error))?;
     overview.locks.retain(|lock| pattern.matches(&lock.key));
     if arguments.json {
         overview.locks.sort_by(|one, other| one.key.cmp(&other.key));

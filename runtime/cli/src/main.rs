@@ -7,6 +7,7 @@ use distlock::settings::LockClientBuilder;
 use tokio::runtime::Builder;
 
 use crate::args::{Command, StoreArguments};
+use crate::reword::explain;
 use crate::say::{say, written};
 
 mod args;
@@ -54,7 +55,7 @@ fn main() -> ExitCode {
         }
         Command::Doctor(options) => block_on(doctor::examine(store, options)),
         Command::Migrate => with_client(store, writer(), async |locks| {
-            locks.migrate().await.map_err(|error| error.to_string())?;
+            locks.migrate().await.map_err(|error| explain(&error))?;
             Ok(0)
         }),
         Command::Completions { shell } => {
@@ -76,7 +77,7 @@ fn with_client(
     block_on(async {
         let connected = builder?.connect().await;
         store::warn_of_mistakes(store, connected.as_ref().ok());
-        action(&connected.map_err(|error| error.to_string())?).await
+        action(&connected.map_err(|error| explain(&error))?).await
     })
 }
 

@@ -1,12 +1,17 @@
 //! Rewords the library's errors for users of the command.
 //!
 //! The library's advice names Rust settings. A user of the command can change only its flags and the
-//! URL. Every diagnostic and every finding of `doctor` passes through [`reword`].
+//! URL. So print a `LockError` through [`explain`] or [`for_run`].
 
 use distlock::__private::TLS_FEATURES;
 use distlock::LockError;
 
 use crate::args::RunArguments;
+
+/// The text of `error`, in the command's terms.
+pub(crate) fn explain(error: &LockError) -> String {
+    reword(&error.to_string())
+}
 
 /// Replaces the library's settings in `text` with flags, and removes advice that has no flag.
 pub(crate) fn reword(text: &str) -> String {
@@ -22,15 +27,16 @@ pub(crate) fn reword(text: &str) -> String {
 /// can run a job twice.
 pub(crate) fn for_run(error: &LockError, options: &RunArguments) -> String {
     if options.wait.is_none() {
-        return error.to_string();
+        return explain(error);
     }
-    outside_quotes(&error.to_string(), |part| {
+    let with_flag = outside_quotes(&error.to_string(), |part| {
         // The library names the time that was left for connecting, not the flag's value.
         match part.split_once("`wait`, which is ") {
             Some((advice, _)) => format!("{advice}--wait"),
             None => part.replace("`wait`", "--wait"),
         }
-    })
+    });
+    reword(&with_flag)
 }
 
 /// Applies `change` to the text outside double quotes. Keys and owners are quoted, so they stay as
@@ -66,5 +72,6 @@ const PHRASES: &[(&str, &str)] = &[
     ("use a longer lease", "use a longer --lease"),
     ("call LockClient::migrate or ", ""),
     ("a second LockClient without redisson+ or LockFormat::Redisson", "a URL without redisson+"),
+    ("LockFormat::Redisson is ", "redisson+ is "),
     (" or on the builder", ""),
 ];

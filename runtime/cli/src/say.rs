@@ -3,11 +3,9 @@
 use std::fmt::Display;
 use std::io::{self, ErrorKind, Write, stderr};
 
-use crate::reword::reword;
-
 /// Writes one line, ignoring errors such as a closed terminal.
 pub(crate) fn say(text: impl Display) {
-    let _ = writeln!(stderr(), "distlock: {}", reword(&text.to_string()));
+    let _ = writeln!(stderr(), "distlock: {text}");
 }
 
 /// Checks the result of writing to standard output. A broken pipe, as after `| head`, is not an

@@ -8,13 +8,14 @@ use distlock::survey::LockState;
 use distlock::{LockClient, LockKey};
 
 use crate::args::UnlockArguments;
+use crate::reword::explain;
 use crate::say::say;
 use crate::text::{time, visible, who};
 use crate::{exit, inspect};
 
 pub(crate) async fn unlock(locks: &LockClient, arguments: &UnlockArguments) -> Result<u8, String> {
     let status = locks.diagnose(LockKey::verbatim(arguments.key.clone()), Duration::ZERO).await;
-    let status = status.map_err(|error| error.to_string())?;
+    let status = status.map_err(|error| explain(&error))?;
     inspect::print(&status, &mut stderr().lock()).map_err(|error| error.to_string())?;
     inspect::hint_at_pattern(&status);
     let is_foreign = status.holders.iter().any(|report| report.state == LockState::Foreign);
@@ -45,7 +46,7 @@ pub(crate) async fn unlock(locks: &LockClient, arguments: &UnlockArguments) -> R
     }
     let mut code = 0;
     for holder in holders {
-        let unlocked = locks.force_unlock(holder).await.map_err(|error| error.to_string())?;
+        let unlocked = locks.force_unlock(holder).await.map_err(|error| explain(&error))?;
         if is_foreign && unlocked.was_held() {
             say(format_args!("deleted {key}, which was not a distlock lock"));
         } else {

@@ -6,6 +6,7 @@
 
 use self::finding::Finding;
 use crate::args::{DoctorArguments, StoreArguments};
+use crate::reword::explain;
 use crate::say::written;
 use crate::{exit, store};
 
@@ -25,7 +26,7 @@ pub(crate) async fn examine(
 ) -> Result<u8, String> {
     let url = store::url(store)?;
     // A URL that cannot work is refused before anything is sent.
-    let locks = store::builder(store)?.build().map_err(|error| error.to_string())?;
+    let locks = store::builder(store)?.build().map_err(|error| explain(&error))?;
     let mut findings = match locks.address().split(':').next() {
         #[cfg(feature = "mysql")]
         Some("mysql" | "mariadb") => mysql::check(&url).await,

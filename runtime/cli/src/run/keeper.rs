@@ -21,7 +21,7 @@ use super::signals::{self, NOTICE, Received, STOPPED, stopping};
 use super::unreleased;
 use crate::args::{RunArguments, StoreArguments};
 use crate::exit;
-use crate::reword::for_run;
+use crate::reword::{explain, for_run};
 use crate::say::say;
 use crate::store;
 
@@ -151,7 +151,7 @@ impl Keeper<'_> {
         self.released_owner = (!guard.is_lost()).then(|| guard.owner().to_owned());
         match guard.release().await {
             Err(error) if matches!(outcome, Outcome::Exited(_) | Outcome::Killed(_)) => {
-                say(format_args!("{error}; the command has {outcome}"));
+                say(format_args!("{}; the command has {outcome}", explain(&error)));
                 Outcome::Lost
             }
             _ => outcome,
@@ -166,7 +166,7 @@ impl Keeper<'_> {
             return Outcome::Interrupted(signal);
         }
         if let Some(Err(error)) = lock.own.as_ref().map(|guard| guard.check()) {
-            say(error);
+            say(explain(&error));
             return Outcome::Lost;
         }
         let variables = variables(&self.options.key, lock.outer.clone());
@@ -272,7 +272,7 @@ impl Keeper<'_> {
 
     fn say_why(&self, lock: Option<&LockGuard>) {
         match lock.and_then(|guard| guard.check().err()) {
-            Some(error) => say(format_args!("{error}: stopping the command")),
+            Some(error) => say(format_args!("{}: stopping the command", explain(&error))),
             None => say(format_args!(
                 "the lock of {:?} could not be renewed in time: stopping the command",
                 self.options.key

@@ -10,7 +10,7 @@ use tokio::time::{sleep, timeout};
 use super::nested::{Joined, Outer, join};
 use super::outcome::Outcome;
 use crate::args::RunArguments;
-use crate::reword::for_run;
+use crate::reword::{explain, for_run};
 use crate::say::say;
 
 /// The lock that the command runs under. `own` is `None` if an enclosing `distlock run` holds it.
@@ -123,11 +123,11 @@ async fn token(guard: &LockGuard, mut patience: Patience) -> Result<Option<Strin
     match patience.repeat(async || guard.fencing_token().await).await {
         Ok(token) => Ok(Some(token.get().to_string())),
         Err(error) if error.is_retryable() => {
-            say(error);
+            say(explain(&error));
             Err(Outcome::Failed)
         }
         Err(error) => {
-            say(format_args!("no DISTLOCK_TOKEN: {error}"));
+            say(format_args!("no DISTLOCK_TOKEN: {}", explain(&error)));
             Ok(None)
         }
     }
@@ -135,7 +135,7 @@ async fn token(guard: &LockGuard, mut patience: Patience) -> Result<Option<Strin
 
 fn refusal(error: &LockError, options: &RunArguments) -> Outcome {
     if error.kind() != LockErrorKind::Timeout {
-        say(error);
+        say(for_run(error, options));
         return Outcome::Failed;
     }
     // Stay quiet for a single try: a busy lock is expected, and cron would mail the message each

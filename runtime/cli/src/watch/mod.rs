@@ -12,7 +12,7 @@ use self::screen::{Key, Screen};
 use self::view::{Action, View};
 use crate::args::{StoreArguments, WatchArguments};
 use crate::pattern::Pattern;
-use crate::reword::reword;
+use crate::reword::explain;
 use crate::{store, unlock};
 
 mod screen;
@@ -26,14 +26,14 @@ pub(crate) async fn watch(
     let pattern = Pattern(&arguments.prefix);
     // If the store cannot list locks, fail now: an error on the alternate screen would vanish at
     // once.
-    locks.locks(pattern.prefix()).next().await.map_err(|error| error.to_string())?;
+    locks.locks(pattern.prefix()).next().await.map_err(|error| explain(&error))?;
     let screen = Screen::open().map_err(|error| format!("cannot use the terminal: {error}"))?;
     let Some(mut screen) = screen else {
         return Err("watch needs a terminal: use \"distlock ls\"".to_owned());
     };
     let mut keys = screen::keys().map_err(|error| error.to_string())?;
     // It connects only when a hold is ended, so watching needs no right to write.
-    let writer = store::builder(store)?.build().map_err(|error| error.to_string())?;
+    let writer = store::builder(store)?.build().map_err(|error| explain(&error))?;
     let monitor = locks.survey(pattern.prefix()).follow();
     let (told, mut messages) = unbounded_channel();
     let mut refresh = interval(REFRESH_EVERY);
@@ -76,7 +76,7 @@ fn end_hold(
                 monitor.forget(&holder);
                 unlock::describe(&holder, unlocked)
             }
-            Err(error) => reword(&error.to_string()),
+            Err(error) => explain(&error),
         };
         let _ = tell.send(text);
     });

@@ -74,6 +74,20 @@ fn key_that_reads_like_advice_is_printed_as_it_is() {
 }
 
 #[test]
+fn program_that_reads_like_advice_is_printed_as_it_is() {
+    let said = text(&output(Place::shared().distlock("run K").arg("min_hold is x")).stderr);
+
+    assert!(said.contains("cannot run min_hold is x"), "{said}");
+}
+
+#[test]
+fn format_of_redisson_is_named_by_its_prefix() {
+    let said = error("redisson+file:///nowhere/locks", "ls");
+
+    assert!(said.contains("redisson+ is for one Redis server"), "{said}");
+}
+
+#[test]
 fn unknown_scheme_lists_unix_sockets() {
     assert!(error("socket://host", "ls").contains("unix:///"));
 }
