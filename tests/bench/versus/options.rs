@@ -13,6 +13,8 @@ pub(crate) struct Options {
     pub(crate) extent: Extent,
     /// How many tasks acquire free locks; empty means the scenario's defaults.
     tasks: Vec<u64>,
+    /// The milliseconds of work under the lock on a hot key; empty means the scenario's defaults.
+    work_ms: Vec<u64>,
     /// The contestants to run; empty means all.
     contestants: Vec<Name>,
     /// The names or name prefixes of the scenarios to run; empty means all.
@@ -33,6 +35,7 @@ impl Options {
             rounds: 0,
             extent: Extent::Full,
             tasks: Vec::new(),
+            work_ms: Vec::new(),
             contestants: Vec::new(),
             scenarios: Vec::new(),
         };
@@ -46,12 +49,8 @@ impl Options {
                     let rounds = arguments.next().and_then(|rounds| rounds.parse().ok());
                     options.rounds = rounds.filter(|rounds| *rounds > 0).ok_or_else(usage)?;
                 }
-                "--tasks" => {
-                    for text in arguments.next().ok_or_else(usage)?.split(',') {
-                        let tasks = text.parse().ok().filter(|tasks| *tasks > 0);
-                        options.tasks.push(tasks.ok_or_else(usage)?);
-                    }
-                }
+                "--tasks" => options.tasks.extend(numbers(arguments.next())?),
+                "--work-ms" => options.work_ms.extend(numbers(arguments.next())?),
                 "--only" => {
                     let names = arguments.next().ok_or_else(usage)?;
                     for text in names.split(',') {
@@ -88,6 +87,11 @@ impl Options {
         if self.tasks.is_empty() { usual.to_vec() } else { self.tasks.clone() }
     }
 
+    /// The lengths of work that were asked for, or else the `usual` ones.
+    pub(crate) fn work_ms(&self, usual: &[u64]) -> Vec<u64> {
+        if self.work_ms.is_empty() { usual.to_vec() } else { self.work_ms.clone() }
+    }
+
     pub(crate) fn admits(&self, contestant: Name) -> bool {
         let is_wanted = self.contestants.is_empty() || self.contestants.contains(&contestant);
         is_wanted && contestant.is_installed()
@@ -102,10 +106,17 @@ impl Options {
     }
 }
 
+/// Parses positive numbers that are separated by commas.
+fn numbers(list: Option<&String>) -> Result<Vec<u64>, String> {
+    let number = |text: &str| text.parse().ok().filter(|number| *number > 0).ok_or_else(usage);
+    list.ok_or_else(usage)?.split(',').map(number).collect()
+}
+
 fn usage() -> String {
     format!(
         "cargo bench -p distlock-bench --bench versus \
-         [-- [--quick] [--rounds N] [--tasks N,...] [--only contestant,...] [scenario ...]]\n\
+         [-- [--quick] [--rounds N] [--tasks N,...] [--work-ms N,...] \
+         [--only contestant,...] [scenario ...]]\n\
          scenarios, by their names or the beginning of several: {}\n\
          contestants: {}\n\
          set {NAMED} to a folder on a disk to run Redis with `appendfsync always`",

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use distlock::settings::{LockClientBuilder, LockOptions};
-use distlock::{LockClient, LockGuard, LockRequest, lock_key};
+use distlock::{LockErrorKind, LockClient, LockGuard, LockRequest, lock_key};
 
 pub(crate) struct Distlock {
     client: LockClient,
@@ -17,10 +17,10 @@ impl Distlock {
         Self::connect_as(Self::builder(url, lease)).await
     }
 
-    /// Connects a client that passes a lock among its own waiters for up to `turn` before other
-    /// processes get it.
-    pub(crate) async fn connect_with_turns(url: &str, lease: Duration, turn: Duration) -> Self {
-        Self::connect_as(Self::builder(url, lease).local_handoff(u32::MAX, turn)).await
+    /// Connects a client whose `local_handoff` is 100 ms instead of 20.
+    pub(super) async fn connect_with_long_turns(url: &str, lease: Duration) -> Self {
+        let builder = Self::builder(url, lease).local_handoff(1024, Duration::from_millis(100));
+        Self::connect_as(builder).await
     }
 
     pub(super) async fn connect_with(url: &str, lease: Duration, options: LockOptions) -> Self {
@@ -49,7 +49,10 @@ impl Distlock {
     }
 
     pub(super) async fn hold_within(&self, key: u64, wait: Duration) -> Option<LockGuard> {
-        self.request(key).wait(wait).acquire().await.ok()
+        match self.request(key).wait(wait).acquire().await {
+            Err(error) if error.kind() == LockErrorKind::Timeout => None,
+            outcome => Some(outcome.expect("the server runs")),
+        }
     }
 
     pub(super) async fn hold_alone(&self, key: u64) -> LockGuard {

@@ -10,6 +10,8 @@ use std::time::Duration;
 
 use ::distlock::settings::{LockOptions, Release};
 use futures_util::FutureExt as _;
+use tokio::sync::{Mutex, MutexGuard};
+use tokio::time::timeout;
 
 mod async_redis_lock;
 pub(crate) mod connection;
@@ -35,8 +37,12 @@ pub(crate) enum Name {
     DistlockViewed,
     /// distlock's locks with up to [`LIMIT`] holders.
     DistlockLimited,
+    /// distlock with a `local_handoff` of 100 ms.
+    DistlockLongTurns,
     /// distlock's shared locks.
     DistlockShared,
+    /// One mutex in memory for all instances and keys: the limit for a lock on one key.
+    Mutex,
     /// `SET NX PX` and a compare-and-delete script: the minimum for any lock.
     Raw,
     /// The minimal lock with waiting: the release script hands over and publishes a message, and
@@ -61,6 +67,7 @@ pub(crate) enum Name {
 /// A contestant that is connected.
 pub(crate) enum Contestant {
     Distlock(Distlock),
+    Mutex,
     Raw(Raw),
     RawGrant(raw_grant::RawGrant),
     RawLimited(raw_limited::RawLimited),
@@ -72,6 +79,7 @@ pub(crate) enum Contestant {
 /// A lock that is held until it is released.
 pub(crate) enum Guard {
     Distlock(::distlock::LockGuard),
+    Mutex(MutexGuard<'static, ()>),
     Raw(raw::Held),
     RawGrant(raw_grant::Held),
     RawLimited(raw_limited::Held),
@@ -81,12 +89,14 @@ pub(crate) enum Guard {
 }
 
 impl Name {
-    pub(crate) const ALL: [Self; 16] = [
+    pub(crate) const ALL: [Self; 18] = [
         Self::Distlock,
         Self::DistlockBackground,
         Self::DistlockViewed,
         Self::DistlockLimited,
+        Self::DistlockLongTurns,
         Self::DistlockShared,
+        Self::Mutex,
         Self::Raw,
         Self::RawGrant,
         Self::RawLimited,
@@ -141,7 +151,9 @@ impl Name {
             Self::DistlockBackground => "distlock-background",
             Self::DistlockViewed => "distlock-viewed",
             Self::DistlockLimited => "distlock-limited",
+            Self::DistlockLongTurns => "distlock-long-turns",
             Self::DistlockShared => "distlock-shared",
+            Self::Mutex => "mutex",
             Self::Raw => "raw",
             Self::RawGrant => "raw-grant",
             Self::RawLimited => "raw-limited",
@@ -194,10 +206,14 @@ impl Contestant {
                 let options = LockOptions::new().max_holders(LIMIT);
                 Self::Distlock(Distlock::connect_with(url, lease, options).await)
             }
+            Name::DistlockLongTurns => {
+                Self::Distlock(Distlock::connect_with_long_turns(url, lease).await)
+            }
             Name::DistlockShared => {
                 let options = LockOptions::new().shared();
                 Self::Distlock(Distlock::connect_with(url, lease, options).await)
             }
+            Name::Mutex => Self::Mutex,
             Name::Raw => Self::Raw(Raw::connect(url, lease).await),
             Name::RawGrant => Self::RawGrant(raw_grant::RawGrant::connect(url, lease).await),
             Name::RawLimited => {
@@ -274,7 +290,7 @@ impl Contestant {
                     locks.hold(key).await.release().await;
                 }
             }),
-            Self::Raw(_) | Self::RawLimited(_) | Self::DistributedLockRedis(_) => {
+            Self::Mutex | Self::Raw(_) | Self::RawLimited(_) | Self::DistributedLockRedis(_) => {
                 Box::pin(async move { this.section(key, || ()).await })
             }
         }
@@ -306,6 +322,7 @@ impl Contestant {
     pub(crate) async fn hold(&self, key: u64) -> Guard {
         match self {
             Self::Distlock(locks) => Guard::Distlock(locks.hold(key).await),
+            Self::Mutex => Guard::Mutex(MUTEX.lock().await),
             Self::Raw(locks) => Guard::Raw(locks.hold(key).await),
             Self::RawGrant(locks) => Guard::RawGrant(locks.hold(key).await),
             Self::RawLimited(locks) => Guard::RawLimited(locks.hold(key).await),
@@ -321,6 +338,8 @@ impl Contestant {
     pub(crate) async fn hold_within(&self, key: u64, wait: Duration) -> Option<Guard> {
         match self {
             Self::Distlock(locks) => locks.hold_within(key, wait).await.map(Guard::Distlock),
+            Self::Mutex => timeout(wait, MUTEX.lock()).await.ok().map(Guard::Mutex),
+            Self::Raw(locks) => locks.hold_within(key, wait).await.map(Guard::Raw),
             Self::Rslock(locks) => locks.hold_within(key, wait).await.map(Guard::Rslock),
             _ => unreachable!("no scenario limits its wait"),
         }
@@ -341,6 +360,7 @@ impl Contestant {
     pub(crate) async fn release(&self, hold: Guard) {
         match (self, hold) {
             (_, Guard::Distlock(guard)) => guard.release().await.expect("no loss"),
+            (_, Guard::Mutex(guard)) => drop(guard),
             (Self::Raw(locks), Guard::Raw(held)) => locks.release(held).await,
             (Self::RawGrant(locks), Guard::RawGrant(held)) => locks.release(held).await,
             (Self::RawLimited(locks), Guard::RawLimited(held)) => locks.release(held).await,
@@ -372,6 +392,8 @@ impl fmt::Debug for Guard {
 pub(crate) fn key_text(key: u64) -> String {
     format!("bench:lock:{key}")
 }
+
+static MUTEX: Mutex<()> = Mutex::const_new(());
 
 /// How many may hold a limited lock at once.
 pub(crate) const LIMIT: u32 = 3;

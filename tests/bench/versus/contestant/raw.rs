@@ -1,7 +1,7 @@
 //! A lock made of two bare commands: set the key if it is free, delete it if it is still ours.
 
 use std::sync::LazyLock;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use redis::Script;
 use redis::aio::MultiplexedConnection;
@@ -33,14 +33,16 @@ impl Raw {
         self.try_hold(key).await.expect("nobody else has it")
     }
 
-    /// Acquires a lock as hand-written code does: it asks every 10 ms.
-    pub(crate) async fn hold_when_free(&self, key: u64) -> Held {
-        loop {
+    /// Acquires a lock as hand-written code does: it asks every 10 ms, until `wait` has passed.
+    pub(super) async fn hold_within(&self, key: u64, wait: Duration) -> Option<Held> {
+        let deadline = Instant::now() + wait;
+        while Instant::now() < deadline {
             if let Some(held) = self.try_hold(key).await {
-                return held;
+                return Some(held);
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
+        None
     }
 
     async fn try_hold(&self, key: u64) -> Option<Held> {

@@ -31,8 +31,7 @@ pub(super) fn measure_share(scenario: &'static str, bench: &mut Bench) {
     for contention in &CONTENTIONS {
         let Contention { processes, waiters, .. } = *contention;
         let title = format!("{scenario}-{processes}x{waiters}");
-        let mut figures =
-            observe_share(title, bench, (processes, waiters, share), 0, &Name::SHARING);
+        let mut figures = observe_share(title, bench, (processes, waiters, share));
         figures.add_worst_run("of ideal", bench.options.rounds, f64::max);
         let value = |metric| figures.value(Name::Distlock, metric);
         let judged = [
@@ -48,29 +47,17 @@ pub(super) fn measure_share(scenario: &'static str, bench: &mut Bench) {
     }
 }
 
-/// Varies how long a process may keep the lock among its own waiters, to show the gain and the cost
-/// to other processes.
-pub(super) fn measure_turns(scenario: &'static str, bench: &mut Bench) {
-    // A turn of 1 µs ends before any local hand-over.
-    for turn_us in [1, 5_000, 20_000, 100_000] {
-        let title = format!("{scenario}-{}-ms", turn_us / 1_000);
-        observe_share(title, bench, (4, 16, 16), turn_us, &[Name::Distlock]).print();
-    }
-}
-
 /// Runs `processes` processes with `waiters` waiters each. Every waiter runs `share` sections of a
-/// millisecond. A `turn_us` of zero keeps the default `local_handoff`.
+/// millisecond.
 fn observe_share(
     title: String,
     bench: &mut Bench,
     (processes, waiters, share): (u64, u64, u64),
-    turn_us: u64,
-    contestants: &[Name],
 ) -> Figures {
     let mut figures = Figures::new(title);
-    bench.take_turns(contestants, |bench, name, round| {
+    bench.take_turns(&Name::SHARING, |bench, name, round| {
         let job = bench.job("contended-share", name).with("waiters", waiters);
-        let job = job.with("share", share).with("hold_us", 1_000).with("turn_us", turn_us);
+        let job = job.with("share", share).with("hold_us", 1_000);
         let outcome = round.run(bench, &vec![job; processes as usize]);
         let sections = Sections::of(&outcome);
         if let Some(commands) = outcome.commands {

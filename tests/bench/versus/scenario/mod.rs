@@ -8,14 +8,15 @@ use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::bench::Bench;
-use crate::contestant::{Contestant, Distlock};
+use crate::contestant::Contestant;
 use crate::job::Job;
 use crate::station;
 
+mod callers;
 mod contended;
-mod flash_sale;
 mod fleet;
 mod handover;
+mod hot_key;
 mod limited;
 mod overload;
 mod readers;
@@ -72,14 +73,7 @@ fn runtime(job: &Job) -> Runtime {
 /// Runs `body` on the child's runtime with its contestant.
 fn with_contestant<F: Future<Output = ()>>(job: &Job, body: impl FnOnce(Contestant) -> F) {
     runtime(job).block_on(async {
-        let contestant = match job.setting("turn_us") {
-            0 => Contestant::connect(job.contestant, &job.url, LEASE).await,
-            turn_us => {
-                let turn = Duration::from_micros(turn_us);
-                Contestant::Distlock(Distlock::connect_with_turns(&job.url, LEASE, turn).await)
-            }
-        };
-        body(contestant).await;
+        body(Contestant::connect(job.contestant, &job.url, LEASE).await).await;
     });
 }
 
@@ -87,7 +81,7 @@ fn with_contestant<F: Future<Output = ()>>(job: &Job, body: impl FnOnce(Contesta
 const LEASE: Duration = Duration::from_secs(10);
 const LONGEST_JOB: Duration = Duration::from_secs(90);
 
-static ALL: [Scenario; 19] = [
+static ALL: [Scenario; 18] = [
     Scenario { name: "uncontended", measure: uncontended::measure, work: uncontended::work },
     Scenario {
         name: "uncontended-one-thread",
@@ -101,16 +95,27 @@ static ALL: [Scenario; 19] = [
     Scenario { name: "readers", measure: readers::measure, work: readers::work },
     Scenario { name: "contended-share", measure: contended::measure_share, work: contended::work },
     Scenario { name: "contended-rate", measure: contended::measure_rate, work: contended::work },
-    Scenario { name: "flash-sale", measure: flash_sale::measure, work: flash_sale::work },
-    Scenario { name: "fleet-one-key", measure: fleet::measure_one_key, work: fleet::work_one_key },
-    Scenario { name: "fleet-peak", measure: fleet::measure_peak, work: fleet::work_peak },
+    Scenario {
+        name: hot_key::THROUGHPUT,
+        measure: hot_key::measure_throughput,
+        work: callers::call_in_a_loop,
+    },
+    Scenario {
+        name: "hot-key-timeouts",
+        measure: hot_key::measure_timeouts,
+        work: callers::call_at_random,
+    },
+    Scenario {
+        name: "fleet-one-key",
+        measure: fleet::measure_one_key,
+        work: callers::call_in_a_loop,
+    },
     Scenario {
         name: "fleet-many-keys",
         measure: fleet::measure_many_keys,
-        work: fleet::work_many_keys,
+        work: callers::call_at_random,
     },
     Scenario { name: "overload", measure: overload::measure, work: overload::work },
-    Scenario { name: "local-handoff", measure: contended::measure_turns, work: contended::work },
     Scenario { name: "hand-over", measure: handover::measure, work: handover::work },
     Scenario { name: "watchdog", measure: watchdog::measure, work: watchdog::work },
     Scenario { name: "waiters", measure: waiters::measure, work: waiters::work },
