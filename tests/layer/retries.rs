@@ -4,15 +4,16 @@ use std::future::pending;
 use std::io;
 use std::time::Duration;
 
+use axum::Extension;
 use axum::body::Body;
 use axum::routing::post as on_post;
 use distlock::layer::{Hold, LockLayer};
 use distlock::settings::OnLost;
-use distlock::{HeldLock, LockClient, LockKey};
+use distlock::{HeldLock, LockClient, LockError, LockKey};
 use futures_util::{FutureExt, stream};
 use http_body_util::BodyExt;
-use testkit::Store;
 use testkit::http::{Connection, Version, serve};
+use testkit::{Store, eventually_blocking};
 use tower::ServiceExt;
 use tower_http::compression::CompressionLayer;
 use tower_http::cors::CorsLayer;
@@ -21,7 +22,7 @@ use crate::kit::{LONG, ask, grpc, hold, holds, post, waiters, with_header};
 
 include!("../recipes/printed/unknown_outcome.rs");
 
-/// The ways in which a streamed response fails before the server has sent anything.
+/// The ways in which a response fails after its handler has returned, but before the server has sent anything.
 #[derive(Clone, Copy, Debug)]
 enum Failure {
     LayerFindsTheLoss,
@@ -40,16 +41,12 @@ fn failing(failure: Failure) -> Router {
         Failure::StreamFindsTheLoss => lock.on_lost(OnLost::Signal),
     };
     let sell = async move |held: HeldLock| {
-        let losing = async move {
-            store.remove("sale").await;
-            held.extend(LONG).await.unwrap_err()
-        };
+        let losing = lose(store, held);
         let body = match failure {
-            Failure::LayerFindsTheLoss | Failure::ReleaseFindsTheLoss => {
-                losing.await;
-                Body::from("sold ".repeat(20))
+            Failure::LayerFindsTheLoss => {
+                Body::from_stream(stream::once(losing.then(|_| pending::<io::Result<&str>>())))
             }
-            Failure::LayerFindsTheLossAfterAChunk => {
+            Failure::LayerFindsTheLossAfterAChunk | Failure::ReleaseFindsTheLoss => {
                 Body::from_stream(stream::once(losing.map(|_| io::Result::Ok("sold"))))
             }
             Failure::StreamFindsTheLoss => {
@@ -58,6 +55,99 @@ fn failing(failure: Failure) -> Router {
         };
         (StatusCode::CREATED, body)
     };
+    Router::new().route("/", on_post(sell).route_layer(lock))
+}
+
+/// Takes the lock from its holder, and has a renewal find that.
+async fn lose(store: Store, held: HeldLock) -> LockError {
+    store.remove(held.key()).await;
+    held.extend(LONG).await.unwrap_err()
+}
+
+#[tokio::test(start_paused = true)]
+async fn response_whose_lock_ended_in_the_handler_is_rejected_unless_its_body_may_run() {
+    let text: fn() -> Body = || Body::from("sold");
+    let stream: fn() -> Body = || Body::from_stream(stream::iter([io::Result::Ok("sold")]));
+    for (on_lost, is_strict, body, expected) in [
+        (OnLost::Cancel, false, text, Err("urn:distlock:lost\"")),
+        (OnLost::Cancel, false, stream, Err("urn:distlock:lost\"")),
+        (OnLost::Cancel, true, text, Err("urn:distlock:lost-completed")),
+        (OnLost::Cancel, true, stream, Err("urn:distlock:lost\"")),
+        (OnLost::Signal, true, text, Err("urn:distlock:lost-completed")),
+        (OnLost::Signal, false, text, Ok("sold")),
+        (OnLost::Signal, false, stream, Ok("sold")),
+    ] {
+        let case = format!("{on_lost:?}, strict: {is_strict}, {expected:?}");
+        let app = losing_in_the_handler(on_lost, is_strict, body);
+
+        let answer = ask(&app, post("/")).await;
+
+        match expected {
+            Ok(text) => assert_eq!((answer.status.as_u16(), answer.text()), (200, text), "{case}"),
+            Err(problem) => {
+                assert_eq!(answer.status, 503, "{case}");
+                assert!(answer.text().contains(problem), "{case}: {}", answer.text());
+                assert_eq!(ask(&without_retries(app), post("/")).await.status, 422, "{case}");
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn strict_stream_under_signal_runs_to_its_end_before_it_fails() {
+    let stream = || Body::from_stream(stream::iter([io::Result::Ok("sold")]));
+    let app = losing_in_the_handler(OnLost::Signal, true, stream);
+
+    let mut body = app.oneshot(post("/")).await.unwrap().into_body();
+
+    assert_eq!(body.frame().await.unwrap().unwrap().into_data().unwrap(), "sold");
+    body.frame().await.unwrap().unwrap_err();
+}
+
+#[tokio::test(start_paused = true)]
+async fn grpc_stream_whose_lock_ended_in_the_handler_fails_in_its_trailers() {
+    let store = Store::memory();
+    let lock = LockLayer::new(&store.client(), "sale").hold(Hold::UntilBodyEnd);
+    let sell = async move |held: HeldLock| {
+        lose(store, held).await;
+        ([("content-type", "application/grpc")], "message")
+    };
+    let app = Router::new().route("/", on_post(sell).route_layer(lock));
+
+    let response = app.oneshot(grpc("/")).await.unwrap();
+
+    assert!(!response.headers().contains_key("grpc-status"));
+    assert_eq!(
+        response.into_body().collect().await.unwrap().trailers().unwrap()["grpc-status"],
+        "10"
+    );
+}
+
+#[tokio::test]
+async fn response_that_is_ready_after_max_hold_is_rejected_and_frees_its_lock() {
+    let locks = LockClient::in_memory();
+    let lock = LockLayer::new(&locks, "sale")
+        .hold(Hold::UntilBodyEnd)
+        .max_hold(Duration::from_millis(500));
+    let sell = async |held: HeldLock| {
+        // Blocks, because the layer would cancel a handler that awaits.
+        eventually_blocking("max_hold has run out", LONG, || held.check().is_err());
+        "sold"
+    };
+    let app = Router::new().route("/", on_post(sell).route_layer(lock));
+
+    let answer = ask(&app, post("/")).await;
+
+    assert_eq!(answer.status, 503);
+    assert!(answer.text().contains("urn:distlock:hold-limit"), "{}", answer.text());
+    assert_eq!(holds(&locks), 0);
+}
+
+fn losing_in_the_handler(on_lost: OnLost, is_strict: bool, body: fn() -> Body) -> Router {
+    let store = Store::memory();
+    let lock = LockLayer::new(&store.client(), "sale").hold(Hold::UntilBodyEnd).on_lost(on_lost);
+    let lock = if is_strict { lock.strict() } else { lock };
+    let sell = async move |held: HeldLock| lose(store, held).map(|_| body()).await;
     Router::new().route("/", on_post(sell).route_layer(lock))
 }
 
@@ -89,20 +179,39 @@ async fn status_arrives_before_a_streamed_response_is_cut_off() {
 #[tokio::test(start_paused = true)]
 async fn failing_body_gives_up_its_lock_before_it_waits() {
     let locks = LockClient::in_memory();
+    let lock = LockLayer::new(&locks, "sale").hold(Hold::UntilBodyEnd).max_hold(LONG);
+    let app = Router::new().route("/", on_post(async || "sold").route_layer(lock));
+    let mut body = app.oneshot(post("/")).await.unwrap().into_body();
+    tokio::time::sleep(LONG).await;
+
+    assert!(body.frame().now_or_never().is_none());
+
+    assert_eq!(holds(&locks), 0);
+    body.collect().await.unwrap_err();
+}
+
+#[tokio::test(start_paused = true)]
+async fn own_error_of_a_stream_is_immediate_while_the_lock_is_held() {
+    let locks = LockClient::in_memory();
     let lock = LockLayer::new(&locks, "sale").hold(Hold::UntilBodyEnd);
     let broken = async || Body::from_stream(stream::iter([Err::<&str, _>("broken")]));
     let app = Router::new().route("/", on_post(broken).route_layer(lock));
     let mut body = app.oneshot(post("/")).await.unwrap().into_body();
 
-    assert!(body.frame().now_or_never().is_none());
+    let frame = body.frame().now_or_never().expect("the error is not delayed");
 
+    assert_eq!(frame.unwrap().unwrap_err().to_string(), "broken");
     assert_eq!(holds(&locks), 0);
-    assert_eq!(body.collect().await.unwrap_err().to_string(), "broken");
 }
 
 #[tokio::test]
 async fn body_that_is_polled_outside_a_runtime_fails_immediately() {
-    let response = failing(Failure::LayerFindsTheLoss).oneshot(post("/")).await.unwrap();
+    let store = Store::memory();
+    let lock = LockLayer::new(&store.client(), "sale").hold(Hold::UntilBodyEnd);
+    let sell = async |held: HeldLock| (Extension(held), "sold");
+    let app = Router::new().route("/", on_post(sell).route_layer(lock));
+    let mut response = app.oneshot(post("/")).await.unwrap();
+    lose(store, response.extensions_mut().remove().unwrap()).await;
 
     let reading = std::thread::spawn(|| response.into_body().collect().now_or_never());
 

@@ -13,7 +13,7 @@ use axum::extract::{ConnectInfo, State};
 use axum::routing::post;
 use distlock::layer::{Hold, LockLayer};
 use distlock::{HeldLock, LockClient, distributed_lock};
-use futures_util::stream;
+use futures_util::{FutureExt, stream};
 use testkit::{RedisServer, patient};
 use tokio::net::TcpListener;
 use tokio::task::spawn_blocking;
@@ -28,7 +28,7 @@ include!("../recipes/printed/unknown_outcome.rs");
 #[ignore = "needs ./tests/peers/run"]
 async fn printed_middleware_sells_once() {
     for client in CLIENTS {
-        for path in ["/attribute", "/layer"] {
+        for path in REJECTED {
             let outcome = buy(client, path, without_retries).await;
             assert_eq!(outcome, (1, "422".into()), "{client:?} {path}");
         }
@@ -49,10 +49,13 @@ async fn streamed_response_sells_once_and_fails() {
 #[tokio::test]
 #[ignore = "needs ./tests/peers/run"]
 async fn apache_sells_twice_without_the_middleware() {
-    for path in ["/attribute", "/layer"] {
+    for path in REJECTED {
         assert_eq!(buy(Client::Apache, path, |app| app).await, (2, "200".into()), "{path}");
     }
 }
+
+/// The routes that lose their lock in the handler, and so answer with a rejection.
+const REJECTED: [&str; 3] = ["/attribute", "/layer", "/until-body-end"];
 
 /// Has `client` buy once from a new shop. Returns the number of sales, and what the buyer saw.
 async fn buy(
@@ -127,7 +130,8 @@ impl Shop {
 
 fn routes(shop: &Arc<Shop>) -> Router {
     let lock = LockLayer::new(&shop.locks, "stock");
-    let streamed = post(sell_and_stream).route_layer(lock.clone().hold(Hold::UntilBodyEnd));
+    let until_body_end = lock.clone().hold(Hold::UntilBodyEnd);
+    let streamed = post(sell_in_a_stream).route_layer(until_body_end.clone());
     let visit = async |shop: State<Arc<Shop>>, buyer: Buyer, _order: String| {
         *shop.visitor.lock().unwrap() = Some(buyer.0);
     };
@@ -135,6 +139,7 @@ fn routes(shop: &Arc<Shop>) -> Router {
         .route("/visit", post(visit))
         .route("/attribute", post(sell_with_attribute))
         .route("/layer", post(sell).route_layer(lock))
+        .route("/until-body-end", post(sell).route_layer(until_body_end))
         .route("/stream", streamed.clone())
         .route("/compressed", streamed.layer(CompressionLayer::new()))
         .with_state(Arc::clone(shop))
@@ -154,12 +159,12 @@ async fn sell(shop: State<Arc<Shop>>, buyer: Buyer, held: HeldLock, order: Strin
     if held.is_lost() { pending().await } else { order }
 }
 
-async fn sell_and_stream(
+/// Loses the lock as soon as the server polls the response's body.
+async fn sell_in_a_stream(
     shop: State<Arc<Shop>>,
     buyer: Buyer,
     held: HeldLock,
     order: String,
 ) -> Body {
-    shop.sell(buyer, &held).await;
-    Body::from_stream(stream::iter([io::Result::Ok(order)]))
+    Body::from_stream(stream::once(sell(shop, buyer, held, order).map(io::Result::Ok)))
 }
