@@ -1,15 +1,20 @@
 //! Two instances behind a real nginx.
 
+use std::future::pending;
+use std::io;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use axum::Router;
 use axum::body::Body;
 use axum::routing::any;
-use distlock::layer::LockLayer;
-use distlock::{LockClient, LockKey};
+use distlock::layer::{Hold, LockLayer};
+use distlock::{HeldLock, LockClient, LockKey};
 use futures_util::future::join_all;
-use testkit::http::{fetch, post, request, serve};
-use testkit::{Nginx, RedisServer};
+use futures_util::{FutureExt, StreamExt, stream};
+use testkit::http::{fetch, get, post, request, serve};
+use testkit::{Nginx, RedisServer, Store, code_block_with};
+use tower_http::catch_panic::CatchPanicLayer;
 
 use crate::instance::until;
 use crate::pages::readme;
@@ -53,7 +58,7 @@ async fn refused_uploads_do_not_disable_the_readme_s_service() {
 #[tokio::test]
 async fn put_is_repeated_after_the_timeout_and_post_is_not() {
     let lock = LockLayer::new(&LockClient::in_memory(), "stock").wait(LONG);
-    let app = Router::new().route("/", any(std::future::pending::<()>).layer(lock));
+    let app = Router::new().route("/", any(pending::<()>).layer(lock));
     let instances = [serve(app.clone()).await, serve(app).await];
     for (method, tries) in [("PUT", "504, 504"), ("POST", "504")] {
         let settings = "proxy_read_timeout 200ms; add_header x-tries $upstream_status always;";
@@ -63,4 +68,131 @@ async fn put_is_repeated_after_the_timeout_and_post_is_not() {
 
         assert_eq!(answer.header("x-tries"), Some(tries));
     }
+}
+
+#[tokio::test]
+async fn response_that_fails_before_its_first_byte_is_no_success_with_nginx_s_defaults() {
+    for (path, status) in [("/lost-in-the-handler", 503), ("/own-error", 502)] {
+        let nginx = Nginx::start(&two_instances(downloads()).await, "").await;
+
+        let answer = fetch(nginx.address(), post(path)).await.unwrap();
+
+        assert_eq!(answer.status, status, "{path}");
+    }
+}
+
+#[tokio::test]
+async fn later_cut_reaches_the_http_client_with_the_printed_settings() {
+    let nginx = printed(two_instances(downloads()).await).await;
+
+    for path in ["/lost-before-a-row", "/lost-after-a-row"] {
+        let outcome = fetch(nginx.address(), post(path)).await;
+
+        assert!(outcome.is_err(), "{path}: {outcome:?}");
+        assert_eq!(fetch(nginx.address(), get("/")).await.unwrap().status, 200);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn refused_unbuffered_uploads_disable_the_site_except_with_the_printed_settings() {
+    let locks = LockClient::in_memory();
+    let _held = locks.lock(LockKey::literal("import")).acquire().await.unwrap();
+    let import = any(async || ()).layer(LockLayer::new(&locks, "import").wait(Duration::ZERO));
+    let instances = two_instances(home().route("/uploads/import", import)).await;
+    let is_up_after_an_upload = async |nginx: &Nginx| {
+        let upload = post("/uploads/import").map(|_| Body::from(vec![b'x'; 2_000_000]));
+        let status = fetch(nginx.address(), upload).await.unwrap().status;
+        // nginx may read the refusal before it fails to send the rest of the upload.
+        assert!(status == 423 || status == 502, "{status}");
+        fetch(nginx.address(), get("/")).await.unwrap().status == 200
+    };
+
+    let nginx = Nginx::start(&instances, "client_max_body_size 2m;").await;
+    until("nginx has marked both instances as down", async || !is_up_after_an_upload(&nginx).await)
+        .await;
+
+    let nginx = printed(instances).await;
+    until("each instance has broken off an upload", async || {
+        assert!(is_up_after_an_upload(&nginx).await, "{}", nginx.errors());
+        instances.iter().all(|it| nginx.errors().contains(&format!("http://{it}/uploads/")))
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn two_panics_disable_the_site_unless_they_are_caught() {
+    async fn panic() {
+        panic!("a bug");
+    }
+    let app =
+        home().route("/panic", any(panic).layer(LockLayer::new(&LockClient::in_memory(), "stock")));
+    for (app, statuses) in
+        [(app.clone(), [502; 3]), (app.layer(CatchPanicLayer::new()), [500, 500, 200])]
+    {
+        let nginx = printed(two_instances(app).await).await;
+
+        for (request, status) in
+            [post("/panic"), post("/panic"), get("/")].into_iter().zip(statuses)
+        {
+            assert_eq!(fetch(nginx.address(), request).await.unwrap().status, status);
+        }
+    }
+}
+
+/// nginx with the configuration of "Behind a proxy".
+async fn printed(instances: [SocketAddr; 2]) -> Nginx {
+    let page = include_str!("../../runtime/docs/routes-in-depth.md");
+    let site = code_block_with(page, "proxy_http_version");
+    Nginx::with_site(|address| {
+        let replace = |site: String, (printed, ours): (&str, String)| {
+            assert!(site.contains(printed), "{printed}");
+            site.replace(printed, &ours)
+        };
+        let [first, second] = instances.map(|it| it.to_string());
+        let addresses = [
+            ("listen 80;", format!("listen {address};")),
+            ("app1:3000", first),
+            ("app2:3000", second),
+        ];
+        addresses.into_iter().fold(site.to_owned(), replace)
+    })
+    .await
+}
+
+async fn two_instances(app: Router) -> [SocketAddr; 2] {
+    [serve(app.clone()).await, serve(app).await]
+}
+
+fn home() -> Router {
+    Router::new().route("/", any(async || "welcome"))
+}
+
+/// A site whose streamed responses fail in the ways that their paths name.
+fn downloads() -> Router {
+    let store = Store::memory();
+    let lock = LockLayer::new(&store.client(), "export").hold(Hold::UntilBodyEnd);
+    let lose = move |held: HeldLock| async move {
+        store.remove(held.key()).await;
+        held.extend(LONG).await.unwrap_err();
+    };
+    let rows = |count| stream::repeat_with(|| io::Result::Ok("row\n")).take(count);
+    let lost_after = |count| {
+        let lose = lose.clone();
+        any(async move |held: HeldLock| {
+            let losing = stream::once(lose(held).then(|()| pending()));
+            Body::from_stream(rows(count).chain(losing))
+        })
+    };
+    let downloads = Router::new()
+        .route("/lost-before-a-row", lost_after(0))
+        .route("/lost-after-a-row", lost_after(1))
+        .route(
+            "/own-error",
+            any(async || Body::from_stream(stream::iter([Err::<&str, _>("broken")]))),
+        )
+        .route(
+            "/lost-in-the-handler",
+            any(async move |held: HeldLock| lose(held).map(|()| Body::from_stream(rows(1))).await),
+        );
+    home().merge(downloads.route_layer(lock))
 }

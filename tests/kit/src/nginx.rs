@@ -24,9 +24,21 @@ pub struct Nginx {
 impl Nginx {
     /// Balances over `instances`, with nginx's defaults except for the directives in `settings`.
     pub async fn start(instances: &[SocketAddr], settings: &str) -> Self {
-        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()));
         let servers: Vec<_> = instances.iter().map(|it| format!("server {it};")).collect();
         let servers = servers.concat();
+        Self::with_site(|address| {
+            format!(
+                "upstream instances {{ {servers} }}
+                server {{ listen {address}; location / {{ proxy_pass http://instances; {settings} }} }}"
+            )
+        })
+        .await
+    }
+
+    /// Runs the `upstream` and `server` blocks that `site` returns for the address to listen on.
+    pub async fn with_site(site: impl FnOnce(SocketAddr) -> String) -> Self {
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()));
+        let site = site(address);
         // The built-in paths belong to the machine's own nginx.
         let paths = ["client_body", "fastcgi", "proxy", "scgi", "uwsgi"]
             .map(|name| format!("{name}_temp_path {name};"))
@@ -37,11 +49,7 @@ impl Nginx {
             events {{}}
             http {{
                 access_log off; {paths}
-                upstream instances {{ {servers} }}
-                server {{
-                    listen {address};
-                    location / {{ proxy_pass http://instances; {settings} }}
-                }}
+                {site}
             }}"
         );
         let folder = server_folder();
