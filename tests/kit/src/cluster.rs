@@ -82,6 +82,25 @@ impl Cluster {
         cluster
     }
 
+    /// Starts a cluster with one shard. Returns its primary, and its replica.
+    pub fn one_shard() -> [RedisServer; 2] {
+        let nodes = [(); 2].map(|()| RedisServer::with_arguments(NODE_ARGUMENTS));
+        let [primary, replica] = &nodes;
+        give_slots(primary, 0..=SLOTS - 1);
+        let [port, bus] = [primary.port(), primary.port() + 10_000].map(|port| port.to_string());
+        replica.run::<()>(&["CLUSTER", "MEET", "127.0.0.1", &port, &bus]);
+        let id: String = primary.run(&["CLUSTER", "MYID"]);
+        eventually_blocking("the replica knows its primary", LIMIT, || {
+            replica.try_run::<()>(&["CLUSTER", "REPLICATE", &id]).is_ok()
+        });
+        eventually_blocking("the primary serves, and knows its replica", LIMIT, || {
+            primary.run::<String>(&["CLUSTER", "INFO"]).contains("cluster_state:ok")
+                && primary.run::<String>(&["CLUSTER", "NODES"]).contains("slave")
+                && replica.run::<String>(&["INFO", "replication"]).contains("master_link_status:up")
+        });
+        nodes
+    }
+
     /// Starts a node that announces the port of a proxy as its own.
     pub fn node_behind_proxy(arguments: &[&str]) -> (RedisServer, Proxy) {
         // Redis 6.2 ignores this setting if it is changed after the start.

@@ -6,6 +6,7 @@ mod failover;
 mod groups;
 mod java_format;
 mod moving_slots;
+mod plain_url;
 mod requests;
 
 use std::sync::Arc;
