@@ -19,6 +19,7 @@ mod redis_as_run;
 mod replica_acks;
 mod replicas;
 mod sentinel;
+mod sentinel_epochs;
 mod server;
 mod subscriber;
 mod wire;

@@ -106,6 +106,13 @@ impl RedisServer {
         Self { port, arguments, environment, folder, child: Mutex::new(Some(child)) }
     }
 
+    /// Ends a sentinel, if it runs, and starts it again with this configuration instead of its own file.
+    pub fn recreate_sentinel(&self, configuration: &str) {
+        self.kill();
+        fs::write(self.folder().join(SENTINEL_FILE), configuration).expect("our own folder");
+        self.restart(Data::Kept);
+    }
+
     /// For a server in a static, which is never dropped.
     pub fn stop_at_exit(&self) {
         at_exit::stop(self.child().as_ref().expect("the server runs"), "KILL", self.folder());

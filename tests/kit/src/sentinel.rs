@@ -63,7 +63,11 @@ impl SentinelSetup {
         let ports: Vec<_> = (0..SENTINELS).map(|_| free_port()).collect();
         let arguments: Vec<_> = setup.options.arguments.iter().map(String::as_str).collect();
         let start = |index: usize| {
-            RedisServer::sentinel(ports[index], &configuration(&setup, index, &ports), &arguments)
+            RedisServer::sentinel(
+                ports[index],
+                &configuration(&setup, index, &ports, 0),
+                &arguments,
+            )
         };
         setup.sentinels = (0..SENTINELS).map(start).collect();
         setup.wait_until_whole();
@@ -129,6 +133,10 @@ impl SentinelSetup {
 
     pub fn servers(&self) -> &[RedisServer] {
         &self.servers
+    }
+
+    pub fn sentinels(&self) -> &[RedisServer] {
+        &self.sentinels
     }
 
     /// Kills the master. Returns its port; the failover begins when the sentinels have noticed.
@@ -198,6 +206,20 @@ impl SentinelSetup {
         }
     }
 
+    /// Kills all sentinels, makes the server at `master` the master of the others, and starts the sentinels
+    /// again without their state: they count their epochs from zero.
+    pub fn recreate_sentinels(&self, master: usize) {
+        self.sentinels.iter().for_each(RedisServer::kill);
+        self.run_at::<()>(&self.servers[master], &["REPLICAOF", "NO", "ONE"]);
+        (0..SERVERS).filter(|it| *it != master).for_each(|replica| self.follow(replica, master));
+        self.wait_for_replicas(master);
+        let ports: Vec<_> = self.sentinels.iter().map(RedisServer::port).collect();
+        for (index, sentinel) in self.sentinels.iter().enumerate() {
+            sentinel.recreate_sentinel(&configuration(self, index, &ports, master));
+        }
+        self.wait_until_whole();
+    }
+
     /// Runs a command at a server as its administrator.
     pub fn run_at<T: FromRedisValue>(&self, server: &RedisServer, words: &[&str]) -> T {
         self.run(server.port(), true, words).unwrap()
@@ -263,23 +285,20 @@ impl SentinelSetup {
 
 /// The text of a sentinel's config file. It lists the replicas and the other sentinels, because
 /// discovery would take seconds.
-fn configuration(setup: &SentinelSetup, index: usize, ports: &[u16]) -> String {
+fn configuration(setup: &SentinelSetup, index: usize, ports: &[u16], master: usize) -> String {
     let service = SentinelSetup::SERVICE;
     let id = |index: usize| format!("{:040x}", index + 1);
     let mut lines = vec![
         format!("sentinel myid {}", id(index)),
-        format!("sentinel monitor {service} 127.0.0.1 {} 2", setup.servers[0].port()),
+        format!("sentinel monitor {service} 127.0.0.1 {} 2", setup.servers[master].port()),
         format!(
             "sentinel down-after-milliseconds {service} {}",
             setup.options.down_after.as_millis()
         ),
         format!("sentinel failover-timeout {service} 3000"),
     ];
-    lines.extend(
-        setup.servers[1..].iter().map(|replica| {
-            format!("sentinel known-replica {service} 127.0.0.1 {}", replica.port())
-        }),
-    );
+    let replicas = (0..SERVERS).filter(|it| *it != master).map(|it| setup.servers[it].port());
+    lines.extend(replicas.map(|port| format!("sentinel known-replica {service} 127.0.0.1 {port}")));
     lines.extend(ports.iter().enumerate().filter(|(other, _)| *other != index).map(
         |(other, port)| format!("sentinel known-sentinel {service} 127.0.0.1 {port} {}", id(other)),
     ));

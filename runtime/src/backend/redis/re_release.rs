@@ -19,8 +19,8 @@ pub(crate) fn remember(
     released: &Released,
 ) -> StoreResult<()> {
     let was_ours = matches!(released, Released::Freed | Released::Granted { .. });
-    let epoch = connection.state().epoch();
-    if was_ours && !connection.server.recent_releases.add(epoch, lock, claim) {
+    let generation = connection.state().generation();
+    if was_ours && !connection.server.recent_releases.add(generation, lock, claim) {
         let address = connection.address();
         let text = format!("redis at {address} released the lock, but was no longer the primary");
         return Err(StoreError::transient(text));
@@ -31,8 +31,8 @@ pub(crate) fn remember(
 /// Repeats on a new connection the recent releases of earlier primaries. Runs in the background: at
 /// worst, a lock whose release fails here expires with its lease.
 pub(crate) fn release_again(connection: &Arc<Connection>) {
-    let epoch = connection.state().epoch();
-    let (locks, claim) = connection.server.recent_releases.take_before(epoch);
+    let generation = connection.state().generation();
+    let (locks, claim) = connection.server.recent_releases.take_before(generation);
     if locks.is_empty() {
         return;
     }

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use distlock::settings::{LockClientBuilder, LockOptions};
-use distlock::{LockErrorKind, LockClient, LockGuard, LockRequest, lock_key};
+use distlock::{LockClient, LockErrorKind, LockGuard, LockRequest, lock_key};
 
 pub(crate) struct Distlock {
     client: LockClient,

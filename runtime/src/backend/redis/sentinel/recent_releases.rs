@@ -20,7 +20,7 @@ pub(crate) struct RecentReleases(Mutex<State>);
 struct State {
     /// Oldest first.
     confirmed: VecDeque<Confirmed>,
-    /// The epoch of the latest primary that a connection was opened to.
+    /// The generation of the latest primary that a connection was opened to.
     newest: u64,
     /// The claim of the releases, which is the same for all releases of a client.
     claim: Duration,
@@ -29,35 +29,35 @@ struct State {
 #[derive(Debug)]
 struct Confirmed {
     answered_at: Timestamp,
-    /// The epoch of the primary that answered.
-    epoch: u64,
+    /// The generation of the primary that answered.
+    generation: u64,
     lock: Lock,
 }
 
 impl RecentReleases {
-    /// Adds a release that the primary of `epoch` confirmed. False if that primary has been
+    /// Adds a release that the primary of `generation` confirmed. False if that primary has been
     /// replaced by now, so that the confirmation proves nothing.
-    pub(crate) fn add(&self, epoch: u64, lock: Lock, claim: Duration) -> bool {
+    pub(crate) fn add(&self, generation: u64, lock: Lock, claim: Duration) -> bool {
         let now = Clock::Boot.now();
         self.change(now, |recent| {
-            if epoch < recent.newest {
+            if generation < recent.newest {
                 return false;
             }
             if recent.confirmed.len() == MOST {
                 recent.confirmed.pop_front();
             }
-            recent.confirmed.push_back(Confirmed { answered_at: now, epoch, lock });
+            recent.confirmed.push_back(Confirmed { answered_at: now, generation, lock });
             recent.claim = claim;
             true
         })
     }
 
-    /// Removes and returns the releases confirmed before `epoch`, with their claim. Called when a
-    /// connection to the primary of `epoch` has opened.
-    pub(crate) fn take_before(&self, epoch: u64) -> (Vec<Lock>, Duration) {
+    /// Removes and returns the releases confirmed before `generation`, with their claim. Called when a
+    /// connection to the primary of `generation` has opened.
+    pub(crate) fn take_before(&self, generation: u64) -> (Vec<Lock>, Duration) {
         self.change(Clock::Boot.now(), |recent| {
-            recent.newest = recent.newest.max(epoch);
-            let is_earlier = |confirmed: &Confirmed| confirmed.epoch < epoch;
+            recent.newest = recent.newest.max(generation);
+            let is_earlier = |confirmed: &Confirmed| confirmed.generation < generation;
             let (earlier, kept): (Vec<_>, _) = recent.confirmed.drain(..).partition(is_earlier);
             recent.confirmed = kept.into();
             (earlier.into_iter().map(|confirmed| confirmed.lock).collect(), recent.claim)
@@ -68,7 +68,8 @@ impl RecentReleases {
     pub(crate) fn put_back(&self, locks: &[Lock], claim: Duration) {
         let now = Clock::Boot.now();
         self.change(now, |recent| {
-            let again = |lock: &Lock| Confirmed { answered_at: now, epoch: 0, lock: lock.clone() };
+            let again =
+                |lock: &Lock| Confirmed { answered_at: now, generation: 0, lock: lock.clone() };
             let room = MOST.saturating_sub(recent.confirmed.len());
             recent.confirmed.extend(locks.iter().take(room).map(again));
             recent.claim = claim;
@@ -97,11 +98,11 @@ mod tests {
     #[test]
     fn what_an_earlier_primary_confirmed_is_taken_once() {
         let releases = RecentReleases::default();
-        for (epoch, owner) in [(1, "a"), (2, "b"), (1, "c")] {
-            assert!(releases.add(epoch, lock(owner), Duration::from_secs(1)));
+        for (generation, owner) in [(1, "a"), (2, "b"), (1, "c")] {
+            assert!(releases.add(generation, lock(owner), Duration::from_secs(1)));
         }
-        let owners = |epoch| {
-            let (before, claim) = releases.take_before(epoch);
+        let owners = |generation| {
+            let (before, claim) = releases.take_before(generation);
             assert_eq!(claim, Duration::from_secs(1));
             before.iter().map(|lock| lock.owner.to_string()).collect::<Vec<_>>()
         };
