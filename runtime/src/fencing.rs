@@ -10,6 +10,7 @@ use std::fmt;
 /// No lock can stop a write that arrives after somebody else got the lock, such as that of a
 /// process that was frozen. The storage can, if each holder stamps the row with its token and its
 /// [owner](crate::HeldLock::owner) **before it reads**, and writes only while the row has both.
+/// The read must go to the primary database, because a replica can lack the previous holder's write.
 /// [The manual](crate::guide::fencing) has the statements, and the rules.
 ///
 /// ```
