@@ -4,3 +4,4 @@ mod leader;
 mod panicking_drop;
 mod refused_duties;
 mod scheduled;
+mod two_jobs;
