@@ -11,6 +11,7 @@ use super::held;
 lock_template! {
     HOURLY = "jobs:hourly", min_hold = "30m";
     TABLE = "jobs:table";
+    FORM = "form", wait = "10s";
 }
 
 #[distributed_lock(key = "jobs:nightly", min_hold = "30s", guard = held, client = client)]
@@ -125,4 +126,38 @@ async fn standby_runs_the_job_only_if_it_is_given_up() {
         tokio::join!(with_standby(&clients[0], true), with_standby(&clients[1], true));
     first.unwrap();
     assert_eq!(second.unwrap_err().kind(), LockErrorKind::Timeout);
+}
+
+#[distributed_lock(key = FORM.key(), min_hold = "5s", client = client)]
+async fn submit(client: &LockClient) -> Result<(), LockError> {
+    let _ = client;
+    Ok(())
+}
+
+#[distributed_lock(key = FORM.key(), min_hold = "5s", wait = "0s", client = client)]
+async fn submit_once(client: &LockClient) -> Result<(), LockError> {
+    let _ = client;
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn double_click_runs_twice_if_the_templates_wait_outlasts_min_hold() {
+    let (client, start) = (LockClient::in_memory(), tokio::time::Instant::now());
+    submit(&client).await.unwrap();
+    tokio::time::sleep(Duration::from_millis(200)).await;
+
+    submit(&client).await.unwrap();
+
+    assert!(start.elapsed() > Duration::from_millis(4_900), "{:?}", start.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn wait_of_zero_on_the_call_refuses_a_double_click_despite_the_templates_wait() {
+    let client = LockClient::in_memory();
+    submit_once(&client).await.unwrap();
+    tokio::time::sleep(Duration::from_millis(200)).await;
+
+    let error = submit_once(&client).await.unwrap_err();
+
+    assert_eq!(error.kind(), LockErrorKind::Timeout);
 }
