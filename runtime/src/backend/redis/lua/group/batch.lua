@@ -22,3 +22,5 @@ if #KEYS == 0 then
   names, before = ARGV, #ARGV - 4 * count
 end
 
+-- The script continues in enter_free.lua or leave_alone.lua, or in renew.lua after the files that define its helpers.
+

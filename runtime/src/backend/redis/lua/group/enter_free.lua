@@ -24,3 +24,5 @@ for i = 1, count do
   answers[i] = GRANTED
 end
 
+-- The script continues in enter.lua, after the files that define its helpers.
+

@@ -32,3 +32,5 @@ for i = 1, count do
   answers[i] = FREED
 end
 
+-- The script continues in leave.lua, after the files that define its helpers.
+
