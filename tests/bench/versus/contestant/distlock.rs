@@ -59,10 +59,6 @@ impl Distlock {
         self.plain(key).acquire().await.expect("waits long enough")
     }
 
-    pub(crate) fn client(&self) -> &LockClient {
-        &self.client
-    }
-
     /// The request for `key`, for scenarios that use distlock's API directly.
     pub(crate) fn request(&self, key: u64) -> LockRequest {
         let request = self.plain(key);
