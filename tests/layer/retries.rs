@@ -9,7 +9,7 @@ use axum::body::Body;
 use axum::routing::post as on_post;
 use distlock::layer::{Hold, LockLayer};
 use distlock::settings::OnLost;
-use distlock::{HeldLock, LockClient, LockError, LockKey};
+use distlock::{HeldLock, LockClient, LockKey};
 use futures_util::{FutureExt, stream};
 use http_body_util::BodyExt;
 use testkit::http::{Connection, Version, serve};
@@ -59,7 +59,7 @@ fn failing(failure: Failure) -> Router {
 }
 
 /// Takes the lock from its holder, and has a renewal find that.
-async fn lose(store: Store, held: HeldLock) -> LockError {
+async fn lose(store: Store, held: HeldLock) -> distlock::LockError {
     store.remove(held.key()).await;
     held.extend(LONG).await.unwrap_err()
 }

@@ -83,12 +83,15 @@ async fn response_that_fails_before_its_first_byte_is_no_success_with_nginx_s_de
 
 #[tokio::test]
 async fn later_cut_reaches_the_http_client_with_the_printed_settings() {
-    let nginx = printed(two_instances(downloads()).await).await;
+    let instances = two_instances(downloads()).await;
+    let nginx = printed(instances).await;
+    let control = Nginx::start(&instances, "proxy_http_version 1.0;").await;
 
     for path in ["/lost-before-a-row", "/lost-after-a-row"] {
         let outcome = fetch(nginx.address(), post(path)).await;
 
         assert!(outcome.is_err(), "{path}: {outcome:?}");
+        assert_eq!(fetch(control.address(), post(path)).await.unwrap().status, 200, "{path}");
         assert_eq!(fetch(nginx.address(), get("/")).await.unwrap().status, 200);
     }
 }

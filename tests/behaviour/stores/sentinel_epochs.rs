@@ -208,13 +208,17 @@ async fn locks_on(locks: &LockClient, server: &RedisServer) {
 
 /// Takes a lock, and returns whether one of `servers` has granted it.
 async fn is_locked_on_any(locks: &LockClient, servers: &[RedisServer]) -> bool {
+    // Ask first, because a replica could copy the key and then be promoted. These questions can fail,
+    // since a sentinel closes the connections of each server that it reconfigures.
+    let is_primary = |server: &&RedisServer| {
+        server
+            .try_run::<String>(&["INFO", "replication"])
+            .is_ok_and(|it| it.contains("role:master"))
+    };
+    let primaries: Vec<_> = servers.iter().filter(is_primary).collect();
     let key = unique_key("probe");
     let Ok(_guard) = locks.on(&key).acquire().await else { return false };
-    servers.iter().any(|server| {
-        // A replica has the key too.
-        let is_primary = || server.run::<String>(&["INFO", "replication"]).contains("role:master");
-        is_primary() && server.run::<bool>(&["EXISTS", &key])
-    })
+    primaries.iter().any(|server| matches!(server.try_run(&["EXISTS", &key]), Ok(true)))
 }
 
 async fn releases_succeed(locks: &LockClient) {
