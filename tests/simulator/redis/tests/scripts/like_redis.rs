@@ -209,7 +209,7 @@ const COMMANDS: &str = "DEL key, DEL key key, EXISTS key key, MGET key key, TYPE
     ZADD key NX score word, ZADD key XX score word, ZADD key GT score word, ZREM key word,
     ZRANK key word, ZSCORE key word, ZRANGE key index index, ZREVRANGE key index index WITHSCORES,
     XADD key MAXLEN 0 id x x, XADD key NOMKSTREAM MAXLEN 0 5-3 x x, PUBLISH news:1 word,
-    PUBLISH other word, SCAN 0 MATCH \\a* COUNT 100 TYPE string";
+    PUBLISH other word, SCAN 0 MATCH \\a* COUNT 100 TYPE string, STRLEN key";
 const OF_VERSION_7: &str =
     "SET key word NX GET PX ms, PEXPIRE key 9000000 GT, PEXPIRE key 2000000 LT, PEXPIRETIME key";
 
