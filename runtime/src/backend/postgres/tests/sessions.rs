@@ -197,3 +197,19 @@ async fn a_database_that_is_read_only_by_default_is_warned_of_once() {
         assert_eq!(backend.take_warnings().len(), expected);
     }
 }
+
+/// Whether the server would choose a bitmap scan depends on what its last vacuum saw, so this tests the
+/// setting instead of the plan.
+#[tokio::test]
+async fn calls_run_without_bitmap_scans() {
+    for database in [Database::new(), Database::pooled()] {
+        query(
+            &database.url,
+            "ALTER TABLE distlock.locks ADD seen text DEFAULT current_setting('enable_bitmapscan')",
+        );
+
+        hold(&*database.backend().open().await.unwrap(), &lock("k", "ours")).await;
+
+        assert_eq!(query(&database.url, "SELECT seen FROM distlock.locks")[0].get(0), Some("off"));
+    }
+}
