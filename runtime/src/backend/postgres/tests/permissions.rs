@@ -4,18 +4,25 @@ use std::process::{Command, Output};
 
 use super::*;
 use crate::backend::contract::{LEASE, hold, kind_of, lock};
-use crate::backend::{Renewal, Renewed, StoreErrorKind};
+use crate::backend::{Issued, Renewal, Renewed, StoreErrorKind};
+
+const PAGE: &str = include_str!("../../../../docs/postgres.md");
 
 /// Returns the line or the inline code of `docs/postgres.md` that starts with `beginning`.
 fn documented(beginning: &str) -> &'static str {
-    let mut parts = include_str!("../../../../docs/postgres.md").split(['\n', '`']);
+    let mut parts = PAGE.split(['\n', '`']);
     parts.find(|part| part.starts_with(beginning)).unwrap()
 }
 
 /// Runs the documented command that creates the tables.
 fn pipe_into_psql(server: &PostgresServer, user: &str) -> Output {
+    run_as(server, user, documented("cat "))
+}
+
+/// Runs a shell command in the repository. PostgreSQL's programs connect to `server` as `user`.
+fn run_as(server: &PostgresServer, user: &str, command: &str) -> Output {
     let mut shell = Command::new("sh");
-    shell.args(["-c", documented("cat ")]).current_dir(testkit::repository());
+    shell.args(["-c", command]).current_dir(testkit::repository());
     // Some of these, such as PGHOSTADDR, would lead to another server than that of PGHOST.
     testkit::remove_variables(&mut shell, "PG");
     shell.env("PGHOST", server.folder()).env("PGPORT", "5432").env("PGUSER", user);
@@ -80,6 +87,86 @@ async fn a_user_needs_only_the_documented_permission() {
     database.server.restart();
     hold(&*as_user("app", &database).open().await.unwrap(), &ours).await;
 
+    for (login, total) in [("app@", "2"), ("billing@", "3")] {
+        let url = database.url.replace("postgres@", login);
+        let rows = query(&url, "UPDATE invoices SET total = total + 1 RETURNING total");
+        assert_eq!(rows[0].get(0), Some(total));
+    }
+}
+
+#[tokio::test]
+async fn application_with_the_documented_grants_makes_a_dump_that_can_be_restored() {
+    let database = shop_with_locks();
+    let ours = lock("k", "ours");
+    hold(&*as_user("app", &database).open().await.unwrap(), &ours).await;
+    for (_, grants) in testkit::code_blocks(PAGE).filter(|(_, code)| code.starts_with("GRANT ")) {
+        query(&database.url, grants);
+    }
+    database.server.restart();
+
+    dump_and_restore(&database, "");
+
+    assert_eq!(query(&database.url, "SELECT FROM distlock.locks").len(), 1);
+    assert_shop_works(&database).await;
+}
+
+#[tokio::test]
+async fn dump_without_the_schema_needs_the_set_up_again() {
+    let database = shop_with_locks();
+
+    dump_and_restore(&database, documented("--exclude-schema"));
+
+    let channel = as_user("app", &database).open().await.unwrap();
+    assert_eq!(
+        kind_of(channel.acquire(&lock("k", "ours"), LEASE).await),
+        StoreErrorKind::Permanent
+    );
+    set_up(&database);
+    assert_shop_works(&database).await;
+}
+
+/// A database with a table that `app` owns and `billing` uses, and with distlock's tables.
+fn shop_with_locks() -> Database {
+    let server = Arc::new(PostgresServer::start());
+    query(&server.url("postgres"), "CREATE DATABASE shop");
+    let database = Database { url: server.url("shop"), pooled_url: None, server };
+    query(
+        &database.url,
+        "CREATE ROLE app LOGIN; CREATE ROLE billing LOGIN; \
+         CREATE TABLE invoices AS SELECT 1 AS total; \
+         ALTER TABLE invoices OWNER TO app; GRANT ALL ON invoices TO billing",
+    );
+    set_up(&database);
+    database
+}
+
+/// Creates distlock's tables as an administrator, and lets `app` take locks.
+fn set_up(database: &Database) {
+    let created = pipe_into_psql(&database.server, "postgres");
+    assert!(created.status.success(), "{created:?}");
+    query(&database.url, documented("GRANT USAGE"));
+}
+
+/// Dumps the database as `app`, with these `options`, and replaces it by that dump.
+fn dump_and_restore(database: &Database, options: &str) {
+    let file = database.server.folder().join("dump.sql");
+    for (user, command) in [
+        ("app", format!("pg_dump {options} shop -f '{}'", file.display())),
+        ("postgres", "dropdb --force shop && createdb shop".to_owned()),
+        ("postgres", format!("psql -v ON_ERROR_STOP=1 shop -f '{}'", file.display())),
+    ] {
+        let output = run_as(&database.server, user, &command);
+        assert!(output.status.success(), "{command}: {output:?}");
+    }
+}
+
+/// Checks locks and both applications of [`shop_with_locks`], after a restart.
+async fn assert_shop_works(database: &Database) {
+    database.server.restart();
+    let (channel, ours) = (as_user("app", database).open().await.unwrap(), lock("new", "ours"));
+    hold(&*channel, &ours).await;
+    let issued = channel.issue_token(&ours, None).await.unwrap();
+    assert!(matches!(issued, Issued::Token(_)), "{issued:?}");
     for (login, total) in [("app@", "2"), ("billing@", "3")] {
         let url = database.url.replace("postgres@", login);
         let rows = query(&url, "UPDATE invoices SET total = total + 1 RETURNING total");
