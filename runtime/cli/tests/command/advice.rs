@@ -1,6 +1,10 @@
 //! Errors name the command's flags and the URL's parameters, never a setting of the library.
 
-use testkit::{PostgresServer, free_port};
+use std::time::Duration;
+
+use distlock::{LockError, LockKey};
+use testkit::scripts::{ISSUE_TOKEN, call_of};
+use testkit::{Imitation, PostgresServer, Proxy, RedisServer, eventually, free_port, patient};
 
 use crate::kit::{Place, output, text};
 
@@ -55,6 +59,59 @@ fn refused_run_names_its_flags() {
 }
 
 #[test]
+fn denied_wait_command_names_the_flag_that_needs_it() {
+    let server = RedisServer::start();
+    server.run::<()>(&["ACL", "SETUSER", "default", "-wait"]);
+
+    let said = error(&server.url(), "run --min-replicas 1 K true");
+
+    assert!(said.contains("--min-replicas needs the command WAIT"), "{said}");
+}
+
+/// What the command prints for an error of the library that only a store with longer timeouts than the
+/// command's produces reliably. A server passes the error's text to the command, as its own error.
+fn reworded(of_library: &LockError) -> String {
+    let (server, reply) = (RedisServer::shared(), format!("-ERR {of_library}"));
+    let imitation = Imitation::of_requests(server.address(), move |words| {
+        (words[0] == "SCAN").then(|| reply.clone())
+    });
+    error(&imitation.url(), "ls")
+}
+
+#[tokio::test]
+async fn lease_that_is_too_short_for_the_round_trip_names_its_flag() {
+    let (server, lease) = (RedisServer::start(), Duration::from_secs(8));
+    let proxy = Proxy::start(server.address());
+    let locks = patient(proxy.url()).wait(LONG).connect().await.unwrap();
+    proxy.delay_replies(lease / 2 + Duration::from_millis(100));
+
+    let too_slow =
+        locks.lock(LockKey::literal("job")).lease(lease).try_acquire().await.unwrap_err();
+
+    let said = reworded(&too_slow);
+    assert!(said.contains("use a longer --lease"), "{said}");
+}
+
+#[tokio::test]
+async fn lock_that_was_busy_for_most_of_the_wait_names_no_setting() {
+    let (server, wait) = (RedisServer::start(), Duration::from_secs(8));
+    let proxy = Proxy::start(server.address());
+    let locks = patient(proxy.url()).wait(LONG).connect().await.unwrap();
+    let held = locks.lock(LockKey::literal("job")).acquire().await.unwrap();
+    let call = tokio::spawn(locks.lock(LockKey::literal("job")).fencing().wait(wait).acquire());
+    eventually("the call waits", LONG, async || !locks.held().waiting().is_empty()).await;
+    // The call gets the lock in the second half of its wait, but never gets its token.
+    let _unanswered = proxy.hold_next_request(&call_of(ISSUE_TOKEN));
+    tokio::time::sleep(wait / 2 + Duration::from_millis(100)).await;
+    drop(held);
+
+    let timed_out = call.await.unwrap().unwrap_err();
+
+    let said = reworded(&timed_out);
+    assert!(said.contains("busy for most of the wait"), "{said}");
+}
+
+#[test]
 fn missing_tables_on_postgres_name_the_subcommand() {
     let server = PostgresServer::start();
     for words in ["run -n K true", "ls", "doctor --json"] {
@@ -91,3 +148,5 @@ fn format_of_redisson_is_named_by_its_prefix() {
 fn unknown_scheme_lists_unix_sockets() {
     assert!(error("socket://host", "ls").contains("unix:///"));
 }
+
+const LONG: Duration = Duration::from_secs(60);
