@@ -1,5 +1,6 @@
 //! The results of the checks, and their output.
 
+use std::fmt::Display;
 use std::io::{self, IsTerminal, Write, stdout};
 
 use serde_json::json;
@@ -45,6 +46,16 @@ impl Finding {
 
     pub(super) fn wrong(what: &'static str, text: impl Into<String>) -> Self {
         Self { what, state: State::Wrong, text: reword(&text.into()), remedy: None }
+    }
+
+    /// A check that could not run. It is only a note, since nothing is known to be wrong.
+    pub(super) fn not_checked(what: &'static str, reason: impl Display) -> Self {
+        Self::note(what, format!("not checked: {reason}"))
+    }
+
+    /// Marks the finding as wrong, for a check whose reason for not running is itself a fault.
+    pub(super) fn into_wrong(self) -> Self {
+        Self { state: State::Wrong, ..self }
     }
 
     pub(super) fn remedy(self, remedy: impl Into<String>) -> Self {

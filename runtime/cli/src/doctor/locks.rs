@@ -17,30 +17,27 @@ pub(super) async fn check(first: LockClientBuilder, second: LockClientBuilder) -
         async { Ok::<_, LockError>((first.connect().await?, second.connect().await?)) };
     let (locks, other) = match connecting.await {
         Ok(clients) => clients,
-        Err(error) => return vec![Finding::wrong("connection", error.to_string())],
+        Err(error) => {
+            let mut findings = vec![Finding::wrong("connection", error.to_string())];
+            let skipped = ["locks", "messages", "tokens", "round trip"];
+            findings.extend(skipped.map(|what| Finding::not_checked(what, "connecting failed")));
+            return findings;
+        }
     };
     let key = LockKey::verbatim(format!("{KEYS}{}", locks.instance()));
     let mut findings = match median_hand_over(&locks, &other, &key).await {
-        Ok(took) => {
-            vec![
-                Finding::right("locks", "a test lock was taken, waited for and released"),
-                messages(&locks, took),
-            ]
-        }
-        Err(error) => vec![Finding::wrong("locks", error.to_string())],
+        Ok(took) => vec![
+            Finding::right("locks", "a test lock was taken, waited for and released"),
+            messages(&locks, took),
+            tokens::check(&locks, format!("{KEYS}token")).await,
+        ],
+        Err(error) => vec![
+            Finding::wrong("locks", error.to_string()),
+            Finding::not_checked("messages", "the test lock failed"),
+            Finding::not_checked("tokens", "the test lock failed"),
+        ],
     };
-    if !findings[0].is_wrong() {
-        findings.extend(tokens::check(&locks, format!("{KEYS}token")).await);
-    }
-    if let Ok(round_trip) = round_trip(&locks, &key).await {
-        let text = format!("{:.1} ms", round_trip.as_secs_f64() * 1000.0);
-        findings.push(if round_trip < SLOW {
-            Finding::right("round trip", text)
-        } else {
-            Finding::wrong("round trip", format!("{text}: each lock takes at least that long"))
-                .remedy("run the programs that take locks closer to the store")
-        });
-    }
+    findings.push(round_trip(&locks, &key).await);
     findings
 }
 
@@ -113,7 +110,20 @@ fn messages(locks: &LockClient, took: Duration) -> Finding {
     )
 }
 
-async fn round_trip(locks: &LockClient, key: &LockKey) -> Result<Duration, LockError> {
+async fn round_trip(locks: &LockClient, key: &LockKey) -> Finding {
+    let took = match median_round_trip(locks, key).await {
+        Ok(took) => took,
+        Err(error) => return Finding::not_checked("round trip", error),
+    };
+    let text = format!("{:.1} ms", took.as_secs_f64() * 1000.0);
+    if took < SLOW {
+        return Finding::right("round trip", text);
+    }
+    Finding::wrong("round trip", format!("{text}: each lock takes at least that long"))
+        .remedy("run the programs that take locks closer to the store")
+}
+
+async fn median_round_trip(locks: &LockClient, key: &LockKey) -> Result<Duration, LockError> {
     let mut times = Vec::new();
     for _ in 0..9 {
         let start = Instant::now();

@@ -3,29 +3,28 @@
 use distlock::__private::PostgresProbe as Server;
 
 use super::finding::Finding;
+use super::postgres::value;
 
-pub(super) async fn check(server: &Server) -> Finding {
-    let count = async |query| server.ask(query).await?.parse::<u32>().ok();
-    let (Some(needed), Some(synchronous), Some(hidden)) =
-        (count(NEEDED).await, count(SYNCHRONOUS).await, count(HIDDEN).await)
-    else {
-        return Finding::note("replicas", "not checked: pg_stat_replication cannot be read");
-    };
-    let Some(standbys) = server.ask(STANDBYS).await else {
-        return match needed {
+pub(super) async fn check(server: &Server) -> Result<Finding, String> {
+    let needed: u32 = value(server, NEEDED).await?;
+    let synchronous: u32 = value(server, SYNCHRONOUS).await?;
+    let hidden: u32 = value(server, HIDDEN).await?;
+    let Some(standbys) = server.ask(STANDBYS).await? else {
+        return Ok(match needed {
             0 => Finding::note("replicas", "no standby is connected"),
             _ => missing("commits wait for a standby, and none is connected"),
-        };
+        });
     };
     let list = format!("standbys: {standbys}");
-    if needed == 0 {
+    Ok(if needed == 0 {
         let text = format!("{list}; none is synchronous, so a failover can forget locks");
         Finding::note("replicas", text)
     } else if synchronous >= needed {
         Finding::right("replicas", list)
     } else if synchronous + hidden >= needed {
         let text = format!(
-            "{list}; their state is hidden from this user, so a synchronous standby may be missing"
+            "{list}; their state is hidden from this user and was not checked, so a synchronous \
+             standby may be missing"
         );
         Finding::note("replicas", text)
             .remedy("to check that, run doctor as a user who has the role pg_read_all_stats")
@@ -34,7 +33,7 @@ pub(super) async fn check(server: &Server) -> Finding {
             "commits wait for a synchronous standby that is missing: synchronous_standby_names \
              asks for {needed}. Connected {list}"
         ))
-    }
+    })
 }
 
 fn missing(text: &str) -> Finding {

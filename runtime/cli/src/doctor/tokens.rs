@@ -8,21 +8,21 @@ use super::finding::Finding;
 use crate::text::time;
 
 /// Compares a new token with our clock, on the stores whose tokens follow a clock.
-pub(super) async fn check(locks: &LockClient, key: String) -> Option<Finding> {
+pub(super) async fn check(locks: &LockClient, key: String) -> Finding {
     let address = locks.address();
     if ["etcd", "redisson", "zookeeper"].iter().any(|store| address.starts_with(store)) {
-        return None;
+        return Finding::not_checked("tokens", "this store's tokens do not follow a clock");
     }
     let issued = locks.lock(LockKey::verbatim(key)).run(async |held| held.fencing_token().await);
     let token = match issued.await.and_then(|token| token) {
         Ok(token) => token.get(),
-        Err(error) => return Some(Finding::note("tokens", format!("not checked: {error}"))),
+        Err(error) => return Finding::not_checked("tokens", error),
     };
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let ahead = Duration::from_millis(token / TOKENS_PER_MILLI).saturating_sub(now);
     let slot = if address.contains("-cluster:") { " of one hash slot" } else { "" };
     if ahead < Duration::from_secs(1) {
-        return Some(Finding::right("tokens", format!("the counter{slot} is at {token}")));
+        return Finding::right("tokens", format!("the counter{slot} is at {token}"));
     }
     let text = format!(
         "the counter{slot} is at {token}, {} ahead of our clock: if the store loses this counter, \
@@ -32,7 +32,7 @@ pub(super) async fn check(locks: &LockClient, key: String) -> Option<Finding> {
     let remedy = "check the clocks of this machine and of the server, and keep the counter until \
                   they have caught up with it. If it is lost before then, follow \"Resetting the \
                   fence column\" in the manual, which begins with stopping your service";
-    Some(Finding::wrong("tokens", text).remedy(remedy))
+    Finding::wrong("tokens", text).remedy(remedy)
 }
 
 const TOKENS_PER_MILLI: u64 = 2048;

@@ -145,7 +145,8 @@ async fn the_writer_is_named_rather_than_a_backup_that_began_after_it() {
     for database in ["shop", "postgres"] {
         let backup = session("shop", "pg_dump").await;
         let writer = session(database, "billing").await;
-        let process = writer.ask("BEGIN; SELECT pg_backend_pid(), txid_current()").await.unwrap();
+        let process =
+            writer.ask("BEGIN; SELECT pg_backend_pid(), txid_current()").await.unwrap().unwrap();
         backup.ask("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1").await.unwrap();
         query(
             &url,

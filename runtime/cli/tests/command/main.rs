@@ -21,4 +21,5 @@ mod terminal;
 #[cfg(target_os = "linux")]
 mod two_users;
 mod typed;
+mod unchecked;
 mod watch;
