@@ -138,7 +138,7 @@ impl World {
             Event::RestartWithoutState(sentinel) => next.reset(sentinel, self.primary),
             Event::RestartFromTemplate(sentinel) => next.reset(sentinel, 0),
             Event::RestartAllWithoutState => {
-                self.connected().for_each(|it| next.reset(it, self.primary))
+                self.connected().for_each(|it| next.reset(it, self.primary));
             }
             Event::Rebuild(primary) => {
                 next = Self { reaches_client: self.reaches_client, ..Self::new(primary, 0) }
