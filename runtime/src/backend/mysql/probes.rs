@@ -1,15 +1,15 @@
 //! Chooses the probes of each step, and so whether the step waits for its rows in the server.
 //!
-//! A *probe* is a statement that is sent just before a step that writes, in the same message. It
+//! A *probe* is a statement that is sent just before a writing request, or *step*, in the same message. It
 //! fails if the server is not the primary, or if another transaction has locked one of the step's
 //! rows, and the server then skips the step. An ordinary probe fails immediately on a locked row. A
 //! waiting probe first waits up to 50 ms for the row. The row of the token counter has a probe of
 //! its own. [`Step`] has the text of all three.
 //!
-//! Only a step that waits there gets its turn at a row that others commit one after the other. But
-//! it holds up the whole connection. So after a wait has timed out, steps do not wait for a while.
+//! On a row that other transactions lock one after the other, only a waiting probe succeeds. But its
+//! wait holds up the whole connection. So after a wait has timed out, steps do not wait for a while.
 //!
-//! That does not help against another transaction's gap lock in `distlock_locks`: each new key in
+//! Probes do not help against another transaction's gap lock in `distlock_locks`: each new key in
 //! the gap stalls a connection for a second.
 
 use std::time::Duration;

@@ -35,7 +35,7 @@ proptest! {
         }
     }
 
-    /// This holds if the client reaches all sentinels at each failover, and polls after each event.
+    /// Assumes that the client reaches all sentinels at each failover, and polls after each event.
     #[test]
     fn client_never_returns_to_a_deposed_primary_while_the_sentinels_keep_their_state(
         epoch in 0..3_u64,

@@ -13,7 +13,7 @@ pub(super) enum Event {
         leader: usize,
         to: usize,
     },
-    /// The connected sentinels adopt the latest epoch among them.
+    /// The *connected* sentinels, which are not cut from their peers, adopt the latest epoch among them.
     Gossip,
     /// Former primaries become replicas.
     Demotion,
