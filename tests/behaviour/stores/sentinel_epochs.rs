@@ -57,6 +57,8 @@ async fn stale_sentinel_is_ignored_after_a_reconnection_through_a_restarted_one(
     let locks = client(&url(&links));
     let _other_holder = client(&current.url()).on("stock").acquire().await.unwrap();
     locks_on(&locks, &current).await;
+    // For five seconds after its first answer, a client ignores every older epoch.
+    tokio::time::sleep(Duration::from_secs(5)).await;
     down.kill();
     restarted.recreate_sentinel(&configuration("127.0.0.1", &current, 0));
     disconnect_clients(&current);

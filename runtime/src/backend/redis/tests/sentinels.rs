@@ -43,6 +43,11 @@ async fn polled(sentinels: &[Proxy]) {
     .await;
 }
 
+/// Waits until the backend no longer takes an older epoch for that of a sentinel that lags behind its peers.
+async fn outlast_gossip() {
+    tokio::time::sleep(Duration::from_secs(5)).await;
+}
+
 #[tokio::test]
 async fn release_that_a_failover_has_lost_is_repeated_until_the_new_primary_executes_it() {
     for format in [LockFormat::Distlock, LockFormat::Redisson] {
@@ -138,6 +143,7 @@ async fn older_epoch_needs_a_majority_only_if_it_names_another_primary() {
         sentinels.iter().for_each(|it| name_primary(it, &known, 2));
         let backend = backend_of(&sentinels);
         let channel = backend.open().await.unwrap();
+        outlast_gossip().await;
         let named = if is_known { &known } else { &other };
         sentinels[answering..].iter().for_each(take_down);
         sentinels[..answering].iter().for_each(|it| name_primary(it, named, 0));
@@ -163,6 +169,7 @@ async fn failover_is_followed_after_all_sentinels_have_lost_their_state() {
     let backend = backend_of(&sentinels);
     let channel = backend.open().await.unwrap();
     let connections = old.connections();
+    outlast_gossip().await;
     sentinels.iter().for_each(take_down);
     sentinels.iter().for_each(|it| name_primary(it, &old, 0));
     polled(&sentinels).await;
@@ -181,6 +188,7 @@ async fn stale_sentinel_does_not_look_new_after_the_others_have_lost_their_state
     sentinels.iter().for_each(|it| name_primary(it, &current, 2));
     let backend = backend_of(&sentinels);
     let channel = backend.open().await.unwrap();
+    outlast_gossip().await;
     // This answer must no longer count once its sentinel is down.
     name_primary(stale, &current, 0);
     polled(&sentinels).await;
@@ -203,6 +211,7 @@ async fn epoch_that_rises_again_for_the_same_primary_is_no_failover() {
     name_primary(&sentinels[0], &primary, 3);
     let (backend, lock) = (backend_of(&sentinels), lock("k", "ours"));
     let older = backend.open().await.unwrap();
+    outlast_gossip().await;
     for epoch in [0, 3] {
         name_primary(&sentinels[0], &primary, epoch);
         polled(&sentinels).await;

@@ -112,6 +112,14 @@ fn older_epoch_is_ignored_for_five_seconds_after_a_failover() {
     assert_eq!(client.connect(&[("old", 1)]), Some(("old", 2)));
 }
 
+/// The client cannot know how long ago the last failover was.
+#[test]
+fn older_epoch_is_ignored_for_five_seconds_after_the_first_answer() {
+    let mut client = Client::new(3);
+    client.connect(&[("new", 2)]);
+    assert_eq!(client.poll(&[("old", 1); 2]), ("new", 0));
+}
+
 #[test]
 fn second_failover_is_followed_immediately() {
     let mut client = Client::knowing(3, "first", 1);
@@ -155,9 +163,11 @@ impl Client {
         Self { known: KnownPrimary::new(sentinels), now: Timestamp::ZERO }
     }
 
+    /// A client that has known this primary for a minute.
     fn knowing(sentinels: usize, host: &'static str, epoch: u64) -> Self {
         let mut client = Self::new(sentinels);
         client.connect(&[(host, epoch)]);
+        client.now = client.now + Duration::from_secs(60);
         client
     }
 

@@ -32,17 +32,15 @@ struct Connection {
 }
 
 impl Client {
-    pub(super) fn connected_in(world: &World) -> Self {
-        let mut client = Self {
+    pub(super) fn new() -> Self {
+        Self {
             known: KnownPrimary::new(3),
             releases: RecentReleases::default(),
             connections: [None; 2],
             now: Timestamp::ZERO,
             has_reached_primary: false,
             has_gone_back: false,
-        };
-        client.run(world, 0, 3);
-        client
+        }
     }
 
     pub(super) fn let_six_seconds_pass(&mut self) {
@@ -51,6 +49,9 @@ impl Client {
 
     /// Ends the connections that `event` has broken.
     pub(super) fn undergo(&mut self, event: Event, before: &World, after: &World) {
+        if event == Event::RestartClient {
+            *self = Self { has_gone_back: self.has_gone_back, ..Self::new() };
+        }
         for (index, connection) in self.connections.iter_mut().enumerate() {
             let is_cut = event == Event::Disconnect(index) || matches!(event, Event::Rebuild(_));
             connection.take_if(|it| is_cut || !after.serves[it.server]);

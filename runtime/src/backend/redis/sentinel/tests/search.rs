@@ -18,7 +18,7 @@ proptest! {
         first in 0..3_usize,
         history in histories(Event::all(), vec![0, 1, ALL_TWICE, ALL_TWICE, ALL_TWICE]),
     ) {
-        let (mut client, world) = play(epoch, &history, |_, _| true);
+        let (mut client, world) = play(epoch, &history, |_, _, _| true);
         let world = world.at_rest();
         for _ in 0..2 {
             client.let_six_seconds_pass();
@@ -35,14 +35,16 @@ proptest! {
         }
     }
 
-    /// Assumes that the client reaches all sentinels at each failover, and polls after each event.
+    /// Assumes that the client reaches all sentinels when it starts and at each failover, and polls after
+    /// each event.
     #[test]
     fn client_never_returns_to_a_deposed_primary_while_the_sentinels_keep_their_state(
         epoch in 0..3_u64,
         history in histories(events_that_keep_state(), vec![ALL_TWICE]),
     ) {
-        let is_seen = |before: &World, after: &World| {
-            after.primary == before.primary || before.reaches_client == [true; 3]
+        let is_seen = |event, before: &World, after: &World| {
+            let is_news = event == Event::RestartClient || after.primary != before.primary;
+            !is_news || before.reaches_client == [true; 3]
         };
 
         let (client, _) = play(epoch, &history, is_seen);
@@ -62,11 +64,17 @@ struct Step {
 }
 
 /// Plays the steps that are possible, and whose change of the world `is_allowed`.
-fn play(epoch: u64, history: &[Step], is_allowed: fn(&World, &World) -> bool) -> (Client, World) {
+fn play(
+    epoch: u64,
+    history: &[Step],
+    is_allowed: fn(Event, &World, &World) -> bool,
+) -> (Client, World) {
     let mut world = World::new(0, epoch);
-    let mut client = Client::connected_in(&world);
+    let mut client = Client::new();
+    client.run(&world, 0, 3);
     for step in history {
-        let Some(next) = world.after(step.event).filter(|it| is_allowed(&world, it)) else {
+        let Some(next) = world.after(step.event).filter(|it| is_allowed(step.event, &world, it))
+        else {
             continue;
         };
         // Gossip takes under 5 seconds, so no time passes while it goes on.

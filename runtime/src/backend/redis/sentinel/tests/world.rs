@@ -23,6 +23,8 @@ pub(super) enum Event {
     RejoinClient,
     /// One of the client's two connections ends.
     Disconnect(usize),
+    /// A new client takes the place of the old one.
+    RestartClient,
     RestartWithState(usize),
     /// The sentinel returns at epoch 0, with the right primary unless it is cut from its peers.
     RestartWithoutState(usize),
@@ -62,7 +64,13 @@ impl Event {
         let mut all =
             [Self::Gossip, Self::Demotion, Self::RejoinPeers, Self::RejoinClient].repeat(3);
         all.extend(
-            [Self::Disconnect(0), Self::Disconnect(1), Self::RestartAllWithoutState].repeat(2),
+            [
+                Self::Disconnect(0),
+                Self::Disconnect(1),
+                Self::RestartClient,
+                Self::RestartAllWithoutState,
+            ]
+            .repeat(2),
         );
         for it in 0..3 {
             all.extend([
@@ -131,7 +139,7 @@ impl World {
             }
             Event::CutFromClient(sentinel) => next.reaches_client[sentinel] = false,
             Event::RejoinClient => next.reaches_client = [true; 3],
-            Event::Disconnect(_) | Event::RestartWithState(_) => {}
+            Event::Disconnect(_) | Event::RestartClient | Event::RestartWithState(_) => {}
             Event::RestartWithoutState(sentinel) if self.cut_from_peers == Some(sentinel) => {
                 next.reset(sentinel, self.answers[sentinel].server);
             }
