@@ -1,7 +1,7 @@
 //! Settings as people type and paste them.
 
-use distlock::{LockClient, LockKey};
-use testkit::{ran_in_own_process, server_folder};
+use distlock::LockClient;
+use testkit::ran_in_own_process;
 
 use crate::logged;
 
@@ -34,16 +34,17 @@ mod odd_path_is_logged_as_an_error {
         if ran_in_own_process() {
             return;
         }
-        let folder = server_folder();
+        let folder = testkit::server_folder();
         let start = format!("file://{}", folder.path().display());
         assert_odd_paths_are_logged(&start, &[]);
 
         // The locks stay where they were, which is also where the encoded path has them.
         let [odd, encoded, clean] = ["a\u{200b}", "a%E2%80%8B", "a"]
             .map(|name| LockClient::builder().url(format!("{start}/{name}")).build().unwrap());
-        let _guard = odd.lock(LockKey::literal("k")).acquire().await.unwrap();
-        assert!(encoded.lock(LockKey::literal("k")).try_acquire().await.unwrap().is_none());
-        assert!(clean.lock(LockKey::literal("k")).try_acquire().await.unwrap().is_some());
+        let key = distlock::LockKey::literal("k");
+        let _guard = odd.lock(&key).acquire().await.unwrap();
+        assert!(encoded.lock(&key).try_acquire().await.unwrap().is_none());
+        assert!(clean.lock(&key).try_acquire().await.unwrap().is_some());
     }
 
     #[test]
