@@ -3,7 +3,7 @@
 use distlock::__private::PostgresProbe as Server;
 
 use super::finding::Finding;
-use super::postgres::value;
+use super::replies::value;
 
 pub(super) async fn check(server: &Server) -> Result<Finding, String> {
     let needed: u32 = value(server, NEEDED).await?;
