@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use distlock::LockClient;
-use testkit::{Proxy, RedisServer, SentinelSetup, eventually, free_port, patient, unique_key};
+use testkit::{
+    Proxy, RedisServer, SentinelOptions, SentinelSetup, eventually, free_port, patient, unique_key,
+};
 use tokio::task::block_in_place;
 
 use crate::common::{LONG, LockText};
@@ -11,7 +13,7 @@ use crate::common::{LONG, LockText};
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn releases_succeed_after_all_pods_have_restarted_with_another_primary() {
-    let setup = block_in_place(SentinelSetup::start);
+    let setup = block_in_place(start_setup);
     let locks = client(&setup.url());
     let second = block_in_place(|| fail_over(&setup));
     locks_on(&locks, second).await;
@@ -25,7 +27,7 @@ async fn releases_succeed_after_all_pods_have_restarted_with_another_primary() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn failover_is_followed_although_the_sentinels_lost_their_state_unseen() {
-    let setup = block_in_place(SentinelSetup::start);
+    let setup = block_in_place(start_setup);
     let links = links_to(setup.sentinels());
     let locks = client(&url(&links));
     let second = block_in_place(|| fail_over(&setup));
@@ -62,7 +64,11 @@ async fn stale_sentinel_is_ignored_after_a_reconnection_through_a_restarted_one(
     down.kill();
     restarted.recreate_sentinel(&configuration("127.0.0.1", &current, 0));
     disconnect_clients(&current);
-    locks_on(&locks, &current).await;
+    // A try-lock, because a call that waits could be served by the background thread's connection.
+    eventually("the callers' connection is open again", FAILOVER, async || {
+        matches!(locks.on("stock").try_acquire().await, Ok(None))
+    })
+    .await;
 
     links[2].heal();
     polled(&links[2]).await;
@@ -74,7 +80,7 @@ async fn stale_sentinel_is_ignored_after_a_reconnection_through_a_restarted_one(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn reconnection_through_a_lone_name_ignores_a_sentinel_that_missed_the_failover() {
-    let setup = block_in_place(SentinelSetup::start);
+    let setup = block_in_place(start_setup);
     let former = &setup.servers()[0];
     // This user cannot subscribe, so its sentinel never hears from the others.
     former.run::<()>(&["ACL", "SETUSER", "cut_off", "on", ">password", "+ping"]);
@@ -140,6 +146,11 @@ async fn primary_is_found_at_a_new_address_with_one_sentinel_up() {
 
     locks_on(&locks, &after).await;
     releases_succeed(&locks).await;
+}
+
+/// Starts sentinels that fail over only when they are ordered to, however busy the machine is.
+fn start_setup() -> SentinelSetup {
+    SentinelSetup::with(SentinelOptions { down_after: 2 * FAILOVER, ..SentinelOptions::default() })
 }
 
 fn client(url: &str) -> LockClient {
