@@ -28,7 +28,7 @@ impl IntoResponse for Error {
     fn into_response(self) -> Response {
         match self {
             Self::Refused(sku_id) => {
-                tracing::warn!(sku_id, "write refused: the row has changed, or has another stamp");
+                tracing::warn!(sku_id, "write refused: another writer has changed the row");
                 (StatusCode::SERVICE_UNAVAILABLE, [("retry-after", "1")]).into_response()
             }
             Self::Other(error) => match error.downcast::<LockError>() {
