@@ -10,7 +10,8 @@
 //! wait holds up the whole connection. So after a wait has timed out, steps do not wait for a while.
 //!
 //! Probes do not help against another transaction's gap lock in `distlock_locks`: each new key in
-//! the gap stalls a connection for a second.
+//! the gap stalls a connection for a second. An acquire that shares a commit would stall it twice,
+//! because it is then resent singly. So after such a stall, acquires share no commit for a while.
 
 use std::time::Duration;
 
@@ -21,11 +22,12 @@ use super::config::ROW_WAIT;
 use super::error::{is_conflict, is_out_of_time};
 use super::step::Step;
 
-/// Until when the steps of one connection do not wait.
-#[derive(Default)]
+/// Until when the steps of one connection avoid each kind of wait.
+#[derive(Clone, Copy, Default)]
 pub(super) struct Probes {
     for_locks: Option<Instant>,
     for_counter: Option<Instant>,
+    for_gaps: Option<Instant>,
 }
 
 impl Probes {
@@ -44,6 +46,10 @@ impl Probes {
         statements.flatten().collect::<Vec<_>>().join("; ")
     }
 
+    pub(super) fn may_share_acquires(&self, now: Instant) -> bool {
+        self.for_gaps.is_none_or(|until| until <= now)
+    }
+
     pub(super) fn succeeded(&mut self, step: &Step) {
         if step.counter_probe.is_some() {
             self.for_counter = None;
@@ -52,14 +58,17 @@ impl Probes {
 
     pub(super) fn failed(&mut self, step: &Step, error: &ServerError, sent_at: Instant) {
         let now = Instant::now();
+        let has_stalled = is_conflict(error) && now - sent_at >= ROW_WAIT;
         if is_out_of_time(error) {
             self.for_locks = Some(now + AFTER_A_LOCK);
-        } else if is_conflict(error) && step.counter_probe.is_some() && now - sent_at >= ROW_WAIT {
-            self.for_counter = Some(now + AFTER_THE_COUNTER);
+        } else if has_stalled && step.counter_probe.is_some() {
+            self.for_counter = Some(now + AFTER_A_STALL);
+        } else if has_stalled && step.is_acquire {
+            self.for_gaps = Some(now + AFTER_A_STALL);
         }
     }
 }
 
 /// Each is ten times as long as the wait that timed out, so such waits take little of the time.
 const AFTER_A_LOCK: Duration = Duration::from_millis(500);
-const AFTER_THE_COUNTER: Duration = Duration::from_secs(10);
+const AFTER_A_STALL: Duration = Duration::from_secs(10);

@@ -66,9 +66,11 @@ impl OtherStore for Database {
     /// database does not record waiters.
     async fn waiting(&self, key: &str) -> usize {
         let holder = self.owner_of(key).await.unwrap_or_default();
-        let (asks, holder) = (format!("VALUES ({}, ", literal(key)), literal(&holder));
+        let (key, holder) = (literal(key), literal(&holder));
+        // What precedes the owner in a single acquire, and in one that shares a commit.
+        let asks = [format!("VALUES ({key}, "), format!("{key} wanted, ")];
         let statements = MariadbServer::shared().statements();
-        let mut owners = statements.split(&*asks).skip(1);
+        let mut owners = asks.iter().flat_map(|ask| statements.split(ask).skip(1));
         usize::from(owners.any(|owner| !owner.starts_with(&*holder)))
     }
 
