@@ -3,7 +3,7 @@
 //! The other rules measure time in leases. They would accept a pause of a minute here, and a request
 //! every second for an hour.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -109,6 +109,44 @@ pub(crate) async fn expect_no_wait_for_own_late_acquire() {
         });
     })
     .await;
+}
+
+/// Freezes the first waiter, which is then granted the lock. An operator frees that lock, and another
+/// process takes it. Checks that the waiter does not run beside that holder when it resumes.
+pub(crate) async fn expect_frozen_waiter_to_respect_unlock() {
+    let sim = sim();
+    let applies = sim.plan.confirms_early && !sim.plan.has(Feature::Shutdown);
+    let Some(lease) = sim.plan.long_lease().filter(|_| applies) else { return };
+    let [holder, waiter, ..] = living().collect::<Vec<_>>()[..] else { return };
+    // The first round may only open the connection for early confirmations.
+    for _ in 0..2 {
+        sleep_until_after_faults(ms(1_000)).await;
+        run_in(holder, unlock_frozen_waiter(holder, waiter, lease)).await;
+    }
+}
+
+async fn unlock_frozen_waiter(holder: usize, waiter: usize, lease: Duration) {
+    let (sim, key) = (sim(), LockKey::literal("frozen"));
+    let request = |process| sim.client(process).lock(key.clone()).lease(lease).wait(ms(60_000));
+    // Any of these requests may fail on a connection that has died silently.
+    let Ok(first) = request(holder).acquire().await else { return };
+    let has_begun = Rc::new(Cell::new(false));
+    let (waiting, begins) = (request(waiter), Rc::clone(&has_begun));
+    let wait = async move { drop(waiting.run(async |_| begins.set(true)).await) };
+    let unlock = async {
+        sleep(sim.plan.latency * 6 + ms(5)).await;
+        sim.faults.strike_with_freeze(&sim, waiter);
+        // The waiter's last request must arrive while the lock is still held.
+        sleep(sim.plan.latency + ms(1)).await;
+        let Ok(()) = first.release().await else { return };
+        let Ok(_) = sim.client(holder).force_unlock(key.clone()).await else { return };
+        let Ok(_second) = request(holder).wait(ms(5_000)).acquire().await else { return };
+        sleep_until_after_faults(ms(1_000)).await;
+        sim.require(!has_begun.get(), Rule::Limit, || {
+            format!("p{waiter} has resumed, and runs beside p{holder}")
+        });
+    };
+    tokio::join!(run_in(waiter, wait), unlock);
 }
 
 /// Checks that the releases which the faults have left are repeated only every 5 to 10 s.

@@ -91,6 +91,7 @@ pub(crate) async fn direct() {
     sim.faults.stop();
     long_holds.expect_notice_of_unlock().await;
     long_leases::expect_no_wait_for_own_late_acquire().await;
+    long_leases::expect_frozen_waiter_to_respect_unlock().await;
     long_leases::expect_rare_releases().await;
     expect_nothing_left().await;
 }

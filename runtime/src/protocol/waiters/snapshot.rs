@@ -30,6 +30,13 @@ impl<E> Waiters<E> {
             .collect()
     }
 
+    /// Whether the owner of `lock` is a contender, and so has not won the lock yet.
+    pub(crate) fn contends_as(&self, lock: &Lock) -> bool {
+        let contention = self.keys.get(&lock.key).and_then(|state| state.contention.as_deref());
+        let contender = contention.and_then(|it| it.contender.as_ref());
+        contender.is_some_and(|it| it.lock().owner == lock.owner)
+    }
+
     /// Whether the queue has a record of this hold.
     pub(crate) fn knows_hold(&self, lock: &Lock) -> bool {
         let state = self.keys.get(&lock.key);
