@@ -1,6 +1,6 @@
 //! Early confirmations: renewals that wait in the server for a release.
 
-use testkit::Data;
+use testkit::{Data, free_port};
 use tokio::time::{advance, pause, resume, timeout};
 
 use super::permissions::{documented, run_as, server_in_use};
@@ -174,6 +174,54 @@ async fn lost_reply_is_a_refusal_only_on_a_connection_that_has_never_worked() {
             "it is tried again immediately"
         );
     }
+}
+
+#[tokio::test]
+async fn server_that_briefly_takes_no_writes_causes_no_pause() {
+    let server = RedisServer::start();
+    let scene = Scene::at(&url_of(&server)).await;
+    server.run::<()>(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
+
+    // The first confirmation opens the connection, and the second gets `NOREPLICAS`.
+    for _ in 0..2 {
+        assert!(!scene.confirm(WITHIN).await.unwrap());
+    }
+
+    server.run::<()>(&["CONFIG", "SET", "min-replicas-to-write", "0"]);
+    assert!(scene.confirm_during(&server, scene.release()).await.unwrap());
+}
+
+#[tokio::test]
+async fn server_that_is_briefly_a_replica_causes_no_pause() {
+    let server = RedisServer::start();
+    let scene = Scene::opened(&url_of(&server)).await;
+    server.run::<()>(&["REPLICAOF", "127.0.0.1", &free_port().to_string()]);
+
+    assert!(!scene.confirm(WITHIN).await.unwrap());
+
+    server.run::<()>(&["REPLICAOF", "NO", "ONE"]);
+    assert!(!scene.confirm(WITHIN).await.unwrap(), "this one only connects again");
+    assert!(scene.confirm_during(&server, scene.release()).await.unwrap());
+}
+
+#[tokio::test]
+async fn balancer_that_first_leads_to_a_replica_causes_no_pause() {
+    let primary = RedisServer::start();
+    let replica = RedisServer::start();
+    replica.run::<()>(&["REPLICAOF", "127.0.0.1", &free_port().to_string()]);
+    let balancer = Proxy::start(primary.address());
+    let scene = Scene::at(&balancer.url()).await;
+    balancer.lead_to(replica.address());
+    let greeting = balancer.hold_next_reply("HELLO");
+
+    let (opened, ()) = tokio::join!(scene.confirm(WITHIN), async {
+        greeting.reached().await;
+        balancer.lead_to(primary.address());
+        greeting.open();
+    });
+
+    assert!(!opened.unwrap());
+    assert!(scene.confirm_during(&primary, scene.release()).await.unwrap());
 }
 
 #[tokio::test]
