@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::routing::post as on_post;
-use distlock::layer::{Deadline, LockLayer};
+use distlock::layer::{Deadline, FinishLayer, LockLayer};
 use http::StatusCode;
 use testkit::{CommandLog, RedisServer, on_basic_stores, unique_key};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use crate::grpc::{reason, retry_delay};
 use crate::kit::{ANSWERED, Door, LONG, ask, connected, grpc, hold, post, slack, with_header};
@@ -104,7 +104,7 @@ on_basic_stores! {
         request.extensions_mut().insert(Deadline::after(2 * ANSWERED));
         let asked = tokio::spawn(async move { ask(&app, request).await });
         door.wait_for_entry(1).await;
-        tokio::time::sleep(2 * ANSWERED).await;
+        sleep(2 * ANSWERED).await;
 
         door.let_in(1);
 
@@ -126,5 +126,28 @@ async fn longer_wait_is_not_advised_if_the_deadline_came_first() {
         let answer = ask(&app, request).await;
 
         assert_eq!(answer.text().contains("raise `wait`"), would_help, "{}", answer.text());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_layers_share_one_grpc_timeout() {
+    for (inner_is_free_after, status, entered) in [(900, None, 1), (1_400, Some("4"), 0)] {
+        let (client, door) = (distlock::LockClient::in_memory(), Door::open());
+        let app = app(LockLayer::new(&client, "inner"), &door)
+            .route_layer(LockLayer::new(&client, "outer"))
+            .layer(FinishLayer::new());
+        for (key, millis) in [("outer", 700), ("inner", inner_is_free_after)] {
+            let held = hold(&client, key).await;
+            tokio::spawn(async move {
+                sleep(Duration::from_millis(millis)).await;
+                drop(held);
+            });
+        }
+
+        let begun = Instant::now();
+        let answer = ask(&app, with_header(grpc("/"), "grpc-timeout", "1S")).await;
+
+        assert_eq!((answer.header("grpc-status"), door.entered()), (status, entered));
+        assert!(begun.elapsed() < Duration::from_secs(1), "{:?}", begun.elapsed());
     }
 }
