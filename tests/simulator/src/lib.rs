@@ -127,6 +127,12 @@ impl Run {
     pub(crate) fn confirms_early(&self) -> bool {
         self.store == StoreKind::Redis && self.seed.count_ones().is_multiple_of(2)
     }
+
+    /// Whether Redis sends no notifications, so that waiters poll.
+    pub(crate) fn polls(&self) -> bool {
+        let is_mix_on_redis = self.store == StoreKind::Redis && self.scenario == Scenario::Mix;
+        is_mix_on_redis && !self.confirms_early() && self.seed % 5 == 1
+    }
 }
 
 impl fmt::Display for Run {

@@ -34,6 +34,8 @@ pub(crate) struct Plan {
     pub(crate) renews_often: bool,
     /// Whether the clients have the option `early_confirm`.
     pub(crate) confirms_early: bool,
+    /// Whether the store sends no notifications.
+    pub(crate) polls: bool,
 }
 
 /// A part of the API.
@@ -130,6 +132,7 @@ impl Plan {
             has_drift: dice.one_in(4),
             renews_often,
             confirms_early,
+            polls: run.polls(),
         };
         if confirms_early && seed.is_multiple_of(2) { plan.with_quick_hand_overs() } else { plan }
     }
@@ -181,6 +184,11 @@ impl Plan {
     /// first, and wait 50 ms for a try of their own.
     pub(crate) fn grace(&self) -> Duration {
         self.latency * 16 + ms(100)
+    }
+
+    /// How much later than with a notification a waiter may find that its turn has come.
+    pub(crate) fn longest_poll(&self) -> Duration {
+        if self.polls { ms(500) } else { Duration::ZERO }
     }
 
     /// The longest `min_hold`, and the longest time for which a lock is detached.

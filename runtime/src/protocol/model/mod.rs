@@ -43,6 +43,7 @@
 //! | a contender does nothing with its grant | without a fault no lock lapses |
 //! | an offer stands until it is taken, however long | without a fault no lock lapses; every waiter is served |
 //! | a waiter is not woken when a lock is passed on to it | without a fault no lock stands idle |
+//! | the pause between polls doubles although the lock changes hands | without a fault no lock stands idle |
 //! | a queued contender relies on being told | every waiter is served in time |
 //! | a waiter misses its offer and is not told | every waiter is served in time |
 //! | a place that is kept under overload goes to a later waiter | waiters of a process get offers in their order |
@@ -56,8 +57,8 @@
 //!
 //! Several keys; other programs' values; `min_hold`, `detach` and `attach`, which send the requests
 //! that shorten a lease; `max_hold`, `max_waiters`, fencing tokens, reentrancy and
-//! shutdown; callers that try once; callers with different leases; a store that loses locks or does
-//! not announce grants; clock drift (its margin is tested in `protocol/hold.rs`); the death of a
+//! shutdown; callers that try once; callers with different leases; a store that loses locks, or has
+//! a queue but no messages; clock drift (its margin is tested in `protocol/hold.rs`); the death of a
 //! driver alone; re-subscription, which only makes contenders retry earlier; a release that waits
 //! behind a blocked channel; jitter. An abandoned request takes effect within about half a lease; a
 //! lock that it takes later is left to expire, as documented.
