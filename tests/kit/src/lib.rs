@@ -40,6 +40,8 @@ pub mod http;
 #[cfg(feature = "stores")]
 mod mariadb;
 #[cfg(feature = "stores")]
+mod mock_pooler;
+#[cfg(feature = "stores")]
 mod nginx;
 #[cfg(feature = "stores")]
 mod postgres_server;
@@ -77,6 +79,7 @@ pub use self::{
     deployment::Deployment,
     etcd_server::{Entry, Etcd, coded},
     mariadb::{MariadbServer, Rows, run as mysql_query},
+    mock_pooler::MockPooler,
     nginx::Nginx,
     postgres_server::{
         POOLED_SESSIONS, PostgresServer, query as postgres_query, try_query as try_postgres_query,

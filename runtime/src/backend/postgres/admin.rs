@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio_postgres::SimpleQueryRow;
 
-use super::call::{Call, Rows, duration, millis, number, owner, text};
+use super::call::{Call, Rows, cell, duration, millis, number, owner, text};
 use super::channel::PostgresChannel;
 use super::messages::decode_key;
 use crate::backend::toolkit::bytes::prefix_end;
@@ -19,10 +19,10 @@ impl AdminChannel for PostgresChannel {
         self.connection.request(call, |rows| {
             let mut seen = Occupancy::default();
             for row in rows {
-                match row.get(0)? {
+                match cell(row, 0)? {
                     "holder" => seen.holders.push(holder(row)?),
-                    "waiting" => seen.waiting.push(owner(row.get(1)?).into()),
-                    _ => seen.waiting_total = row.get(2)?.parse().ok()?,
+                    "waiting" => seen.waiting.push(owner(cell(row, 1)?).into()),
+                    _ => seen.waiting_total = cell(row, 2)?.parse().ok()?,
                 }
             }
             Some(seen)
@@ -64,19 +64,19 @@ impl AdminChannel for PostgresChannel {
 
 /// Reads a holder from the second column (owner) and the third (remaining milliseconds).
 fn holder(row: &SimpleQueryRow) -> Option<Holder> {
-    let remaining = duration(row.get(2)?.parse().ok()?);
-    Some(Holder { owner: owner(row.get(1)?).into(), remaining })
+    let remaining = duration(cell(row, 2)?.parse().ok()?);
+    Some(Holder { owner: owner(cell(row, 1)?).into(), remaining })
 }
 
 fn page(rows: &Rows) -> Option<ListPage> {
     let mut locks: Vec<(Arc<str>, Vec<Holder>)> = Vec::new();
     let (mut keys, mut last) = (0, "");
     for row in rows {
-        let digits = row.get(0)?;
+        let digits = cell(row, 0)?;
         if digits != last {
             (keys, last) = (keys + 1, digits);
         }
-        if row.get(1).is_none() {
+        if cell(row, 1).is_none() {
             continue;
         }
         let key = decode_key(digits)?;

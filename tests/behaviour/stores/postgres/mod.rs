@@ -21,6 +21,7 @@ mod commits;
 mod migration;
 mod permissions;
 mod plans;
+mod pooled_messages;
 mod pooler;
 mod roles;
 mod settings;

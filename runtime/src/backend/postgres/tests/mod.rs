@@ -17,6 +17,7 @@ use crate::backend::toolkit::url::StoreUrl;
 mod groups;
 mod locked_rows;
 mod permissions;
+mod replies;
 mod rows;
 mod sessions;
 mod urls;
