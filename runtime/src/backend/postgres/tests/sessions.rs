@@ -213,3 +213,27 @@ async fn calls_run_without_bitmap_scans() {
         assert_eq!(query(&database.url, "SELECT seen FROM distlock.locks")[0].get(0), Some("off"));
     }
 }
+
+#[tokio::test]
+async fn poll_waits_for_the_disk_only_if_it_is_granted() {
+    for (database, if_refused) in [(Database::pooled(), "off"), (Database::new(), "on")] {
+        let at_commit = "INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION note()";
+        let noting = format!(
+            "CREATE TABLE noted (mode text); CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS \
+             $$ BEGIN INSERT INTO public.noted SELECT current_setting('synchronous_commit'); RETURN NULL; END $$; \
+             CREATE CONSTRAINT TRIGGER note AFTER INSERT ON distlock.locks {at_commit}; \
+             CREATE CONSTRAINT TRIGGER note AFTER INSERT ON distlock.places {at_commit}"
+        );
+        query(&database.url, &noting);
+        let contender = Contender::on(database.backend()).await;
+
+        // Behind the pooler, all three share a message.
+        let locks = [lock("k", "first"), lock("k", "second"), lock("other", "third")];
+        let polls = locks.iter().map(|it| contender.channel().contend(it, LEASE, LEASE));
+        assert!(join_all(polls).await.iter().all(Result::is_ok));
+
+        let noted = query(&database.url, "SELECT mode FROM noted");
+        let modes: Vec<_> = noted.iter().filter_map(|row| row.get(0)).collect();
+        assert_eq!(modes, ["on", if_refused, "on"]);
+    }
+}
