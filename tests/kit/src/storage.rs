@@ -1,16 +1,18 @@
 //! Where the servers of tests keep their files.
 
 use std::env;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-/// The parent of all server folders: in memory, if the system has such a file system.
+use rustix::fs::statvfs;
+
+/// The parent for a new server's folder: shared memory if it has room, or else the temporary folder.
 ///
 /// A server that flushes before it replies can stall for seconds on a busy disk, and would then be
 /// considered dead.
 pub fn parent() -> PathBuf {
     match env::var_os(NAMED) {
         Some(named) => named.into(),
-        None if Path::new(MEMORY).is_dir() => MEMORY.into(),
+        None if has_room_in_memory() => MEMORY.into(),
         None => env::temp_dir(),
     }
 }
@@ -23,6 +25,13 @@ pub fn is_durable() -> bool {
 
 /// The variable that names another folder. The benchmark of the stores sets it.
 pub const NAMED: &str = "DISTLOCK_SERVERS_IN";
+
+fn has_room_in_memory() -> bool {
+    statvfs(MEMORY).is_ok_and(|memory| memory.f_bavail.saturating_mul(memory.f_frsize) >= ROOM)
+}
+
+/// The bytes that must be free. etcd's tests take almost this much, and Docker's default is 64 MiB.
+const ROOM: u64 = 2 << 30;
 
 /// Linux's in-memory file system.
 const MEMORY: &str = "/dev/shm";
