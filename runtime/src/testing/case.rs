@@ -28,10 +28,48 @@ impl Round {
     pub const ALL: &[Self] = &[Self::NoFault, Self::LossUnnoticed, Self::BodyStopped];
 }
 
+/// The order of the calls in one case. A case has two turns, and then both calls run to their ends.
+#[derive(Clone, Copy)]
+pub(super) struct Schedule {
+    /// The first turn: how many steps the first call runs from its grant.
+    first_steps: usize,
+    second_turn: SecondTurn,
+}
+
+/// What follows the first turn.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum SecondTurn {
+    /// The rival is paused after this step, counted from 1. In [`Round::BodyStopped`], the first call
+    /// instead notices its loss before this one of its remaining steps.
+    UntilStep(usize),
+    /// The rival runs to its end.
+    Whole,
+    /// As `UntilStep(1)`, but afterwards neither call is paused.
+    SideBySide,
+}
+
+impl Schedule {
+    pub(super) const FIRST_THEN_RIVAL: Self =
+        Self { first_steps: ALL_STEPS, second_turn: SecondTurn::Whole };
+    pub(super) const RIVAL_THEN_FIRST: Self =
+        Self { first_steps: 0, second_turn: SecondTurn::Whole };
+    pub(super) const SIDE_BY_SIDE: Self =
+        Self { first_steps: 0, second_turn: SecondTurn::SideBySide };
+
+    /// Ends each turn after so many steps.
+    pub(super) fn interleaved(first_steps: usize, second_steps: usize) -> Self {
+        let second_turn = match second_steps {
+            ALL_STEPS => SecondTurn::Whole,
+            step => SecondTurn::UntilStep(step),
+        };
+        Self { first_steps, second_turn }
+    }
+}
+
 #[derive(Default)]
 pub(super) struct Case {
     pub(super) story: String,
-    /// How the turns of `n` and of `m` steps ended.
+    /// How the two turns of the [`Schedule`] ended.
     pub(super) stops: [Stop; 2],
     /// How many steps each turn had.
     pub(super) steps: Vec<usize>,
@@ -44,19 +82,18 @@ pub(super) struct Case {
 }
 
 impl Case {
-    /// Runs the first call `n` steps from its grant, then the rival `m` steps, then both to their
-    /// ends. If a locked function is to be stopped, `m` is the step of the first call at which that
-    /// happens. Fails with the reason why the case would prove nothing.
+    /// Runs both calls as scheduled. Fails with the reason why the case would prove nothing.
     pub(super) async fn play<A: Debug, B: Debug>(
         &mut self,
         round: Round,
-        (mut first, n): (Call<'_, A>, usize),
-        (mut rival, m): (Call<'_, B>, usize),
+        Schedule { first_steps, second_turn }: Schedule,
+        mut first: Call<'_, A>,
+        mut rival: Call<'_, B>,
         patience: Duration,
     ) -> Result<(A, B), &'static str> {
         // Without a fault, the whole rival can only come first if the lock is still free.
-        let is_in_turn = round == Round::NoFault && m == ALL_STEPS;
-        if n > 0 || !is_in_turn {
+        let is_in_turn = round == Round::NoFault && second_turn == SecondTurn::Whole;
+        if first_steps > 0 || !is_in_turn {
             first.store.delay_next_grant();
             while first.keys.is_empty() {
                 if first.step(Duration::MAX).await == Stop::Ended || first.has_begun {
@@ -64,7 +101,7 @@ impl Case {
                 }
             }
             self.story += &format!("\n- {FIRST} locks {:?}.", first.keys);
-            self.stops[0] = self.turn(FIRST, &mut first, n, Duration::MAX).await;
+            self.stops[0] = self.turn(FIRST, &mut first, first_steps, Duration::MAX).await;
             let holds = !first.store.keys().is_empty();
             self.was_in_function = first.has_begun && holds;
             if !holds {
@@ -73,20 +110,25 @@ impl Case {
                 self.story += "\n- The store loses the lock.";
             }
         }
+        let second_steps = match second_turn {
+            SecondTurn::UntilStep(step) => step,
+            SecondTurn::Whole => ALL_STEPS,
+            SecondTurn::SideBySide => 1,
+        };
         rival.store.delay_next_grant();
         if round == Round::BodyStopped {
             self.stops[1] = Stop::Paused;
-            if m > 1 {
+            if second_steps > 1 {
                 self.turn(RIVAL, &mut rival, ALL_STEPS, patience).await;
-                self.stops[1] = self.turn(FIRST, &mut first, m - 1, patience).await;
+                self.stops[1] = self.turn(FIRST, &mut first, second_steps - 1, patience).await;
             }
             first.lose_locks().await;
             self.story += "\n- The first call's client notices the loss.";
         } else {
             // Its first step only takes its lock.
-            self.stops[1] = self.turn(RIVAL, &mut rival, m.max(1), patience).await;
+            self.stops[1] = self.turn(RIVAL, &mut rival, second_steps, patience).await;
         }
-        if m == 0 {
+        if second_turn == SecondTurn::SideBySide {
             self.story += "\n- Both calls run side by side.";
         } else if Pin::new(&mut first.future).output_mut().is_none() {
             // Bounded, since it may be retrying until the rival has ended.
@@ -98,7 +140,7 @@ impl Case {
         let rival = Pin::new(&mut rival.future).take_output().expect("it was joined");
         self.story += &format!("\n- The first call returns {first:?}, and the rival {rival:?}.");
         // Outputs may be of any type, so only `Debug` can tell an error.
-        let earlier = if n == 0 { format!("{rival:?}") } else { format!("{first:?}") };
+        let earlier = if first_steps == 0 { format!("{rival:?}") } else { format!("{first:?}") };
         if is_in_turn && earlier.starts_with("Err(") { Err(FAILS) } else { Ok((first, rival)) }
     }
 
