@@ -1,5 +1,7 @@
 //! The lock metrics that Prometheus scrapes from a service. This folder also has alert rules
 //! (`alerts.yml`), their tests (`alerts_test.yml`) and a Grafana dashboard (`dashboard.json`).
+//! Set the "Scrape interval" of Grafana's data source to that of Prometheus: if it is far shorter,
+//! most panels stay empty.
 //!
 //! ```sh
 //! cargo run --features metrics --example monitoring
