@@ -5,6 +5,14 @@ use std::process::Command;
 use testkit::{PostgresServer, RedisServer, example, postgres_query};
 
 #[test]
+fn basics_prints_what_its_docs_show() {
+    let said = told(&mut example("basics"));
+
+    let docs = include_str!("../../examples/basics.rs").replace("//! ", "");
+    assert_eq!(said, testkit::code_block_with(&docs, "separate keys"));
+}
+
+#[test]
 fn oversell_sells_what_it_has_on_redis() {
     let said = told(example("oversell").env("REDIS_URL", RedisServer::shared().url()));
 
