@@ -113,6 +113,22 @@ mod attribute {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn printed_fallback_answers_a_timeout() {
+        #[distributed_lock(key = "stock:lock:7", fallback = Ok("System busy, please retry".into()))]
+        async fn with_fallback() -> Result<String, LockError> {
+            deduct(7).await
+        }
+        let locks = LockClient::in_memory();
+        let _guard = locks.lock(LockKey::literal("stock:lock:7")).acquire().await.unwrap();
+
+        let answer = locks.scope_default(with_fallback()).await.unwrap();
+
+        for page in ["README.md", "README.zh-CN.md"] {
+            assert!(super::read(page).contains(&format!("`fallback = Ok({answer:?}.into())`")));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn each_sku_has_its_own_lock() {
         let locks = LockClient::in_memory();
         let _guard = locks.lock(LockKey::literal("stock:lock:7")).acquire().await.unwrap();
