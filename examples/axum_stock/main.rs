@@ -19,7 +19,7 @@
 //! content-type: application/problem+json
 //! retry-after: 7
 //!
-//! {"type":"urn:distlock:busy","title":"Busy","status":423,"detail":"This resource is in use, or was used too recently. Nothing was done; try again later."}
+//! {"type":"urn:distlock:busy","title":"Busy","status":423,"detail":"This resource is in use, or was used too recently. Nothing was done; try again later.","reason":"no-conflicting-lock"}
 //! $ curl localhost:3000/skus/7
 //! 97
 //! $ curl -i -X POST localhost:3000/skus/seven/deduct
