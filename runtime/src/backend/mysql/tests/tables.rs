@@ -28,6 +28,15 @@ async fn many_instances_create_the_tables_concurrently() {
 }
 
 #[tokio::test]
+async fn migrate_does_not_panic_on_a_counter_that_is_no_number() {
+    let database = Database::new();
+    database.run("ALTER TABLE distlock_tokens MODIFY last BIGINT UNSIGNED NULL");
+    database.run("UPDATE distlock_tokens SET last = NULL");
+
+    database.backend().migrate().await.unwrap();
+}
+
+#[tokio::test]
 async fn a_database_without_tables_says_what_to_do() {
     let database = Database::empty();
     let channel = database.backend().open().await.unwrap();
