@@ -27,13 +27,14 @@ fn renewal_that_overtakes_a_slow_one_counts_from_its_send() {
     play(async |network| {
         let client = network.builder().response_timeout(LEASE).connect().await.unwrap();
         let earlier = client.lock(LockKey::literal("earlier")).acquire().await.unwrap();
-        sleep(seconds(1)).await;
+        // Far enough apart that the two holds are not renewed together.
+        sleep(seconds(3)).await;
         let guard = client.lock(key()).acquire().await.unwrap();
         for delay in [12, 30, 2] {
             network.next("renew", Fault::SlowReply(seconds(delay)));
         }
 
-        sleep(seconds(32)).await;
+        sleep(seconds(31)).await;
         drop(earlier);
         sleep(seconds(11)).await;
 

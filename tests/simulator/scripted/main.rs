@@ -9,6 +9,7 @@ mod in_flight;
 mod losses;
 mod network;
 mod releases;
+mod renewals;
 mod sweep;
 mod takeovers;
 mod waking;
