@@ -21,6 +21,7 @@ mod judge;
 mod line;
 mod liveness;
 mod long_leases;
+mod min_hold;
 mod mutants;
 mod nesting;
 mod network;

@@ -134,6 +134,9 @@ impl Plan {
             confirms_early,
             polls: run.polls(),
         };
+        if seed % 20 == 9 {
+            return plan.with_waiters_behind_min_hold();
+        }
         if confirms_early && seed.is_multiple_of(2) { plan.with_quick_hand_overs() } else { plan }
     }
 
@@ -154,6 +157,16 @@ impl Plan {
             pace: ms(100),
             ..self
         }
+    }
+
+    /// A local waiter could inherit a lock during `min_hold` only if the work is short, and both ask for the
+    /// same lease. And a crash tests `min_hold` only if the lease is shorter.
+    fn with_waiters_behind_min_hold(mut self) -> Self {
+        use Feature::*;
+        self.features.retain(|it| ![Limited, MinHold, Shared, SingleTries].contains(it));
+        self.features.push(MinHold);
+        let (leases, handoff) = (vec![ms(1_000)], (3, ms(500)));
+        Self { users: 5, keys: 1, leases, handoff, latency: ms(1), pace: ms(5), ..self }
     }
 
     pub(crate) fn has(&self, feature: Feature) -> bool {

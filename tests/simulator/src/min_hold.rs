@@ -1,0 +1,34 @@
+//! What a user expects of `min_hold`, checked whenever a locked function begins.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use crate::critical_sections::Turn;
+use crate::judge::Rule;
+use crate::world::sim;
+
+/// Earlier calls count against the `limit` of `key` until their `min_hold` has passed. The store cannot show
+/// a breach of this, because a local waiter inherits a lock under the same owner.
+pub(crate) fn expect_respected(key: &str, limit: u32) {
+    let sim = sim();
+    let mut judge = sim.judge.borrow_mut();
+    let earlier: BTreeSet<_> = judge.key(key).promises.iter().map(|(owner, _)| owner).collect();
+    sim.require(earlier.len() < limit as usize, Rule::MinHold, || {
+        format!("a function begins under {key} during the min_hold of {earlier:?}")
+    });
+}
+
+/// If the process of `turn` crashed now, the store would keep its key `until` then.
+pub(crate) fn expect_stored(turn: &Turn, until: Duration) {
+    let (sim, key) = (sim(), turn.key);
+    let mut judge = sim.judge.borrow_mut();
+    if !sim.faults.has_spared(turn.process) || judge.has_taken(Some(key)) {
+        return;
+    }
+    // An inherited lock may have been granted before the call was made.
+    let until = until.saturating_sub(sim.plan.handoff.1 + sim.plan.grace());
+    let ends = turn.owners.borrow().iter().map(|owner| judge.key(key).end_of(owner)).max();
+    sim.require(ends >= Some(until), Rule::MinHold, || {
+        format!("a crash would free {key} at {ends:?}, and min_hold lasts until {until:?}")
+    });
+}
