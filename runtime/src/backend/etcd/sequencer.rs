@@ -88,13 +88,22 @@ mod tests {
         let mut second = sequencer.reserve(keys(["b", "c"]));
         first.wait().await;
         other.wait().await;
-        assert!(timeout(Duration::from_secs(1), second.wait()).await.is_err());
-
-        drop(second);
         let mut third = sequencer.reserve(keys(["b"]));
-        drop((first, other));
+        let mut second = tokio::spawn(async move {
+            second.wait().await;
+            second
+        });
+
+        for earlier in [first, other] {
+            assert!(timeout(Duration::from_secs(1), &mut second).await.is_err());
+            drop(earlier);
+        }
+        let second = timeout(Duration::from_secs(1), second).await.expect("it resumes").unwrap();
+
+        assert!(timeout(Duration::from_secs(1), third.wait()).await.is_err());
+        drop(second);
         assert!(timeout(Duration::from_secs(1), third.wait()).await.is_ok());
         drop(third);
-        assert!(sequencer.0.lock().get("a").is_none() && sequencer.0.lock().get("b").is_none());
+        assert!(sequencer.0.lock().is_empty());
     }
 }
