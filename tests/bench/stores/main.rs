@@ -4,7 +4,11 @@
 //! cargo bench -p distlock-rigs --bench stores                # all stores: three minutes
 //! cargo bench -p distlock-rigs --bench stores -- redis file  # only these
 //! cargo bench -p distlock-rigs --bench stores -- --speed     # only the uncontended lock and the hand-overs
+//! cargo bench -p distlock-rigs --bench stores -- --peers     # beside other locks: under eight minutes
+//! cargo bench -p distlock-rigs --bench stores -- --peers mysql half-busy  # only these stores and loads
 //! ```
+//!
+//! `--peers` adds latency and sets the flush time: see [`peers`]. It needs Linux, `cc` and `pgbouncer`.
 //!
 //! Every server runs on this machine, and keeps its files on the same disk: in `/var/tmp`, or in the folder that
 //! `DISTLOCK_SERVERS_IN` names. All servers but `redis-no-persistence` flush a lock to that disk before they grant it.
@@ -23,7 +27,11 @@ mod clock;
 #[allow(dead_code)]
 #[path = "../versus/disk.rs"]
 mod disk;
+#[allow(dead_code)]
+#[path = "../versus/distance.rs"]
+mod distance;
 mod instance;
+mod peers;
 mod speed;
 mod statements;
 #[allow(dead_code)]
@@ -37,19 +45,20 @@ fn main() -> ExitCode {
         instance::run(&orders);
         return ExitCode::SUCCESS;
     }
+    let has_peers = env::args().any(|word| word == "--peers");
+    let program = env::current_exe().expect("this program has a path");
     // The servers of the tests keep their files in memory, unless a folder is named.
     if env::var_os(NAMED).is_none() {
-        let program = env::current_exe().expect("this program has a path");
-        let measured =
-            Command::new(program).args(env::args_os().skip(1)).env(NAMED, FOLDER).status();
-        let is_done = measured.expect("this program can be started again").success();
-        return if is_done { ExitCode::SUCCESS } else { ExitCode::FAILURE };
+        return run_again(Command::new(program).env(NAMED, FOLDER));
+    }
+    if has_peers && !peers::flush::is_replaced() {
+        return run_again(&mut peers::flush::command(&program));
     }
     // `cargo bench` adds `--bench`.
     let wanted: Vec<_> = env::args().skip(1).filter(|word| !word.starts_with("--")).collect();
-    let names = Store::names();
+    let names = if has_peers { peers::names() } else { Store::names() };
     if let Some(unknown) = wanted.iter().find(|name| !names.contains(&name.as_str())) {
-        eprintln!("no store {unknown:?}; there are: {}", names.join(" "));
+        eprintln!("unknown name {unknown:?}; there are: {}", names.join(" "));
         return ExitCode::FAILURE;
     }
     let folder = storage::parent();
@@ -64,6 +73,9 @@ fn main() -> ExitCode {
     let is_speed_only = env::args().any(|word| word == "--speed");
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     runtime.block_on(async {
+        if has_peers {
+            return peers::compare(&wanted).await;
+        }
         let stores = start(names.into_iter().filter(is_wanted).collect()).await;
         measure_speed(&stores).await;
         if !is_speed_only {
@@ -71,6 +83,13 @@ fn main() -> ExitCode {
         }
     });
     ExitCode::SUCCESS
+}
+
+/// Runs `command`, which starts this program, with the arguments of this process.
+fn run_again(command: &mut Command) -> ExitCode {
+    let measured = command.args(env::args_os().skip(1)).status();
+    let is_done = measured.expect("this program can be started again").success();
+    if is_done { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 async fn start(names: Vec<&'static str>) -> Vec<Store> {

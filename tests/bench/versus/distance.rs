@@ -3,29 +3,43 @@
 //! Threads do the waiting, since tokio's timers round up to whole milliseconds.
 
 use std::io::{Read, Write};
-use std::net::{Shutdown, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener};
 use std::sync::mpsc::channel;
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// The URL of a proxy that adds `delay` to each round trip to the Redis at `port`. The proxy lasts
-/// as long as the process.
+use socket2::{SockAddr, Socket, Type};
+
+/// The URL of a [`proxy`] to the Redis at `port`.
 pub(crate) fn url_behind(delay: Duration, port: u16) -> String {
+    format!("redis://{}/", proxy(delay, SocketAddr::from((Ipv4Addr::LOCALHOST, port)).into()))
+}
+
+/// Starts a proxy that adds `delay` to each round trip to `upstream`, a TCP or Unix socket. The proxy
+/// lasts as long as the process.
+pub(crate) fn proxy(delay: Duration, upstream: SockAddr) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("it is bound");
     thread::spawn(move || {
         for client in listener.incoming().map_while(Result::ok) {
-            let server = TcpStream::connect(("127.0.0.1", port)).expect("the server runs");
+            let client = Socket::from(client);
+            let server = Socket::new(upstream.domain(), Type::STREAM, None).expect("a socket");
+            if server.connect(&upstream).is_err() {
+                // The server has stopped. The client learns that from its closed connection.
+                continue;
+            }
             carry(&client, &server, delay);
             carry(&server, &client, Duration::ZERO);
         }
     });
-    format!("redis://{address}/")
+    address
 }
 
-fn carry(from: &TcpStream, to: &TcpStream, delay: Duration) {
+fn carry(from: &Socket, to: &Socket, delay: Duration) {
     let [mut from, mut to] = [from, to].map(|it| it.try_clone().expect("a socket of ours"));
-    to.set_nodelay(true).expect("a socket of ours");
+    if !to.local_addr().expect("a socket of ours").is_unix() {
+        to.set_tcp_nodelay(true).expect("a socket of ours");
+    }
     let (sender, on_their_way) = channel();
     thread::spawn(move || {
         let mut buffer = [0; 16 * 1024];
