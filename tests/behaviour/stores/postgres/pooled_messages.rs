@@ -64,7 +64,7 @@ async fn at_most_one_message_is_in_flight_even_after_errors() {
     pooler.delay_ends_of_replies(ms(50));
     // The greeting asks more of a server that is read-only by default.
     postgres_query(&url, "ALTER ROLE postgres SET default_transaction_read_only = on");
-    // The greeting ends with an error, since there are no tables yet.
+    // A query of the greeting fails, since there are no tables yet.
     let client = client(&pooler.url("postgres")).await;
     let guards = hold(&client, 20).await;
     let blocking =
