@@ -88,20 +88,30 @@ async fn at_most_one_message_is_in_flight_even_after_errors() {
 /// Together, the commits take longer than the response timeout.
 #[tokio::test]
 async fn slow_commits_in_one_message_are_not_taken_for_silence_even_without_plpgsql() {
+    extend_with_slow_commits(40, 0.08).await;
+    // So few replies do not fill the server's buffer, which would flush them too.
+    extend_with_slow_commits(10, 0.4).await;
+}
+
+async fn extend_with_slow_commits(count: usize, seconds: f64) {
     let server = PostgresServer::start();
     let (url, pooler) = (server.url("postgres"), MockPooler::start(&server));
     client(&url).await;
-    slow_down_renewals(&url, 0.08);
+    slow_down_renewals(&url, seconds);
     let user = "CREATE ROLE app LOGIN; GRANT USAGE ON SCHEMA distlock TO app; \
                 REVOKE USAGE ON LANGUAGE plpgsql FROM PUBLIC";
     postgres_query(&url, user);
     let as_app = pooler.url("postgres").replace("postgres@", "app@");
     let client = patient(as_app).response_timeout(ANSWERED).build().unwrap();
-    let guards = hold(&client, 40).await;
+    let guards = hold(&client, count).await;
 
     try_join_all(guards.iter().map(|it| it.extend(60 * LONG))).await.unwrap();
 
-    assert_eq!(pooler.messages().concat().matches("distlock.renew(").count(), 40, "none is resent");
+    assert_eq!(
+        pooler.messages().concat().matches("distlock.renew(").count(),
+        count,
+        "none is resent"
+    );
     let log = std::fs::read_to_string(server.folder().join("log")).unwrap();
     assert!(!log.contains("WARNING") && !log.contains("NOTICE"), "{log}");
 }
