@@ -11,7 +11,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 
-use crate::store::{Store, is_held, key};
+use crate::store::{Store, has_waiter, is_held, key};
 use crate::waiting::{LONG, eventually};
 
 crate::on_both_stores!(
@@ -40,12 +40,17 @@ async fn serve_finishes_a_running_request_and_releases_its_lock(store: Store) {
     let server = axum::serve(listener, app(&locks, Arc::clone(&proceed)));
     let request = tokio::spawn(buy(address));
     let stop = eventually("the request holds the lock", async || is_held(&other).await);
-    let competitor = other.lock(key()).wait(Duration::from_secs(1));
+    let competitor = other.clone();
 
     let serving = locks.serve(stop, LONG, |closing| {
         server.with_graceful_shutdown(async move {
             closing.await;
-            competitor.acquire().await.expect_err("the request keeps its lock during the shutdown");
+            let waiting = competitor.lock(key()).wait(Duration::from_secs(1)).acquire();
+            waiting.await.expect_err("the request keeps its lock during the shutdown");
+            // The competitor leaves the queue in the background. Until then, a release would grant it the lock.
+            while has_waiter(&competitor).await {
+                tokio::task::yield_now().await;
+            }
             proceed.notify_one();
         })
     });
