@@ -156,9 +156,10 @@ async fn the_writer_is_named_rather_than_a_backup_that_began_after_it() {
         let named = format!("process {process}, of the application 'billing'");
         assert_says(&examine(&url), &[&named, "unrelated to locks"]);
 
-        for session in [backup, writer] {
-            session.ask("ROLLBACK; SELECT 1").await.unwrap();
-        }
+        // Not `ROLLBACK`: a probe cannot send a query into an open transaction.
+        let end_both = "SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity \
+                        WHERE application_name IN ('pg_dump', 'billing')";
+        assert_eq!(query(&url, end_both).len(), 2);
     }
 }
 
