@@ -27,6 +27,7 @@ struct State {
     /// What to run instead of the message with this index.
     swaps: HashMap<usize, String>,
     delay: Duration,
+    session_wait: Duration,
 }
 
 impl MockPooler {
@@ -41,6 +42,10 @@ impl MockPooler {
             }
         });
         pooler
+    }
+
+    pub fn address(&self) -> SocketAddr {
+        self.address
     }
 
     pub fn url(&self, database: &str) -> String {
@@ -67,6 +72,11 @@ impl MockPooler {
     /// Delays the last frame of each reply. A client that does not wait for that frame is then caught.
     pub fn delay_ends_of_replies(&self, delay: Duration) {
         self.state.lock().unwrap().delay = delay;
+    }
+
+    /// Makes each message wait so long for its session, as in a crowded pool.
+    pub fn crowd(&self, session_wait: Duration) {
+        self.state.lock().unwrap().session_wait = session_wait;
     }
 }
 
@@ -106,6 +116,8 @@ fn pass_messages(
             messages.push(String::from_utf8_lossy(&body).into_owned());
             body = swap.map_or(body, |statements| format!("{statements}\0").into());
         }
+        let session_wait = state.lock().unwrap().session_wait;
+        thread::sleep(session_wait);
         server.write_all(&frame(&kind, &body))?;
     }
 }

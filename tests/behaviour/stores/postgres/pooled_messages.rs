@@ -6,7 +6,9 @@ use distlock::{LockClient, LockGuard};
 use futures_util::StreamExt;
 use futures_util::future::try_join_all;
 use futures_util::stream::FuturesUnordered;
-use testkit::{MockPooler, Orders, PostgresServer, Process, eventually, patient, postgres_query};
+use testkit::{
+    MockPooler, Orders, PostgresServer, Process, Proxy, eventually, patient, postgres_query,
+};
 use tokio::task::JoinSet;
 
 use super::{begin, client, new_database, value};
@@ -15,6 +17,13 @@ use crate::common::{ANSWERED, LONG, LockText, RENEWED, literal, ms, renews};
 async fn hold(client: &LockClient, count: usize) -> Vec<LockGuard> {
     let request = |at| client.on(&format!("k{at}")).wait(LONG).lease(10 * LONG).acquire();
     try_join_all((0..count).map(request)).await.unwrap()
+}
+
+async fn assert_renewed_twice(client: &LockClient, guard: &LockGuard) {
+    tokio::select! {
+        () = renews(client, 2) => {}
+        () = guard.lost() => panic!("the lock was lost"),
+    }
 }
 
 /// Makes each commit that renews a lock take so long.
@@ -136,11 +145,43 @@ async fn lock_is_renewed_behind_200_waiters_after_a_timeout() {
     let all_wait = async || value(&url, "SELECT count(*) >= 200 FROM distlock.places") == "t";
     eventually("all waiters queue", LONG, all_wait).await;
 
-    tokio::select! {
-        () = renews(&client, 2) => {}
-        () = own.lost() => panic!("the lock was lost"),
-    }
+    assert_renewed_twice(&client, &own).await;
     let messages = pooler.messages().split_off(before);
     let calls = messages.concat().matches("FROM distlock.").count();
     assert!(calls > 4 * messages.len(), "{calls} calls in {} messages", messages.len());
+}
+
+#[tokio::test]
+async fn lock_is_renewed_although_each_session_takes_a_quarter_of_the_lease_to_get() {
+    let server = PostgresServer::shared();
+    let (name, pooler) = (new_database(&server).await, MockPooler::start(&server));
+    client(&server.url(&name)).await;
+    let client = patient(pooler.url(&name)).wait(LONG).connect().await.unwrap();
+    let lease = 2 * RENEWED;
+    pooler.crowd(lease / 4);
+
+    let guard = client.on("k").lease(lease).acquire().await.unwrap();
+
+    assert_renewed_twice(&client, &guard).await;
+}
+
+#[tokio::test]
+async fn lock_survives_dead_connections_to_a_pool_that_is_no_longer_crowded() {
+    let server = PostgresServer::shared();
+    let (name, pooler) = (new_database(&server).await, MockPooler::start(&server));
+    client(&server.url(&name)).await;
+    let firewall = Proxy::blind(pooler.address());
+    let url = format!("postgres://postgres@{}/{name}", firewall.address());
+    let client = patient(url).wait(LONG).connect().await.unwrap();
+    let lease = 2 * RENEWED;
+    pooler.crowd(lease / 2);
+    let _earlier = hold(&client, 1).await;
+    pooler.crowd(ms(0));
+    let guard = client.on("k").lease(lease).acquire().await.unwrap();
+
+    // The connections that are open now stay dead.
+    firewall.blackhole();
+    firewall.heal();
+
+    assert_renewed_twice(&client, &guard).await;
 }
