@@ -176,8 +176,8 @@ impl Pauses {
     }
 }
 
-/// The pause while the contender ahead has its `claim`, whose TTL may end late in the store. A lock that is
-/// free already has no TTL, and any delay would let others take it first.
+/// Waits out the `claim` of the contender ahead, plus a margin for a late expiry. Zero means that the
+/// lock is free, and then any delay would let others take it first.
 pub(super) fn after_claim(claim: Duration) -> Duration {
     if claim.is_zero() { claim } else { claim.saturating_add(TTL_MARGIN) }
 }

@@ -39,8 +39,8 @@ pub(super) struct Schedule {
 /// What follows the first turn.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum SecondTurn {
-    /// The rival is paused after this step, counted from 1. In [`Round::BodyStopped`], the first call
-    /// instead notices its loss before this one of its remaining steps.
+    /// The rival is paused after its n-th step, counted from 1. In [`Round::BodyStopped`], the first
+    /// call instead notices its loss before its n-th remaining step.
     UntilStep(usize),
     /// The rival runs to its end.
     Whole,

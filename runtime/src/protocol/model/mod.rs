@@ -34,7 +34,7 @@
 //! | a claim counts although its confirmation was refused | never two valid holds |
 //! | a lock is passed on and released as well | never two valid holds; no hold under an owner that was given up |
 //! | a renewal's reply counts after the deadline | a hold that has ended stays ended |
-//! | an early confirmation's reply counts however late it is read | no early confirmation wins after a claim |
+//! | an early confirmation's reply counts however late it is read | no stale early confirmation wins |
 //! | a renewal is sent after the end of its hold | no renewal, nor any other use of an owner, after its release |
 //! | a contender or an offer is given up without a release | no lock in the store that nobody will free |
 //! | a release is not repeated when no answer comes | no lock, no place that nobody will free |
