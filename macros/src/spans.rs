@@ -1,7 +1,7 @@
-//! Gives generated code the spans of the user's expressions, so that type errors point at those.
+//! Chooses the spans of generated code, which decide where type errors point and which edition applies.
 
 use proc_macro2::{Delimiter, Group, Span, TokenStream};
-use quote::ToTokens;
+use quote::{ToTokens, quote_spanned};
 use syn::Expr;
 
 use crate::placeholder::generated_at;
@@ -19,6 +19,15 @@ pub(crate) fn spans_of(expr: &Expr) -> (Span, Span) {
     let first = tokens.next().unwrap_or_else(Span::call_site);
     let last = tokens.last().unwrap_or(first);
     (generated_at(first), generated_at(last))
+}
+
+/// Generates a block that drops the temporaries of `value` as soon as `value` is evaluated.
+///
+/// They would otherwise live to the end of the statement, and a mutex guard in one of the user's
+/// expressions would deadlock the next. A block drops them only from edition 2024 on, and takes its
+/// edition from its span. So this one has our span, even in a crate of an older edition.
+pub(crate) fn drop_temporaries(value: &TokenStream, at: Span) -> TokenStream {
+    quote_spanned!(generated_at(at)=> { #value })
 }
 
 /// Moves the tokens' spans to `at` without changing their hygiene.

@@ -10,6 +10,7 @@
 //! | `parameters` | patterns, placeholders into them, and when arguments are dropped |
 //! | `shapes` | receivers, generics, borrows, every way out of a function |
 //! | `syntax` | values, names and types whose spelling could mislead the macro |
+//! | `temporaries` | mutex guards in options and placeholders, and the order of evaluation |
 //! | `stacking` | recursion, several attributes, macros, `Send` |
 //! | `several_holders` | shared and limited locks |
 //! | `jobs`, `repeat_submit` | locks whose keys stay |
@@ -48,6 +49,7 @@ mod size;
 mod stacking;
 mod sync;
 mod syntax;
+mod temporaries;
 mod without_effect;
 
 use distlock::{LockClient, LockKey};

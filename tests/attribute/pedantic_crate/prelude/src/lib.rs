@@ -53,3 +53,21 @@ pub fn async_block(
 ) -> impl std::future::Future<Output = Result<u64, LockError>> + Send {
     async move { std::future::ready(Ok(id)).await }
 }
+
+/// Guards in keys and options, which in edition 2021 would outlive a block that ends in them.
+///
+/// # Errors
+///
+/// Fails if locking fails.
+#[distributed_lock(
+    keys = [
+        PRELUDE.key(&*limit.try_lock().unwrap()),
+        "strict:tuned:<limit.try_lock().unwrap()>:<limit.try_lock().unwrap()>",
+    ],
+    wait = std::time::Duration::from_secs(*limit.try_lock().unwrap()),
+    lease = std::time::Duration::from_secs(*limit.try_lock().unwrap()),
+)]
+pub async fn tuned(limit: &Mutex<u64>) -> Result<LockKey, LockError> {
+    std::future::ready(()).await;
+    Ok(lock_key!("strict:tuned:<limit.try_lock().unwrap()>:<limit.try_lock().unwrap()>"))
+}
