@@ -23,6 +23,7 @@ mod grpc_uploads;
 mod handler_outlives_client;
 mod if_busy;
 mod key_template;
+mod live_options;
 mod lock_in_handler;
 mod locks_beneath_finish;
 mod nested_calls;
