@@ -104,6 +104,23 @@ async fn request_used_after_its_handler_has_returned_has_no_lock() {
     }
 }
 
+#[tokio::test]
+async fn handler_that_needs_its_lock_in_an_outage_is_advised_to_take_an_option() {
+    let url = format!("redis://127.0.0.1:{}", testkit::free_port());
+    let client = LockClient::builder().url(url).build().unwrap();
+    let layer = LockLayer::new(&client, "layer:outage").wait(Duration::ZERO);
+    let app = Router::new()
+        .route("/needs", on_post(|_: HeldLock| async {}))
+        .route("/advised", on_post(|held: Option<HeldLock>| async move { format!("{held:?}") }))
+        .route_layer(layer.run_unlocked_if_unavailable());
+
+    let answer = ask(&app, post("/needs")).await;
+
+    assert_eq!(answer.status, StatusCode::INTERNAL_SERVER_ERROR);
+    assert!(answer.text().contains("`Option<HeldLock>`"), "{}", answer.text());
+    assert_eq!(ask(&app, post("/advised")).await.text(), "None");
+}
+
 #[distributed_lock(key = "layer:attribute", client = client, wait = "0s")]
 async fn attributed(client: &LockClient) -> Result<&'static str, LockError> {
     let _ = client;
