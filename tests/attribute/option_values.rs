@@ -100,6 +100,25 @@ async fn strict_reports_a_lock_that_was_gone_at_the_end() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn strict_loss_that_replaces_an_error_says_that_the_work_may_not_be_done() {
+    #[distributed_lock(key = "export", client = client, guard = held, on_lost = "signal", strict = true)]
+    async fn export(
+        client: &LockClient,
+        store: &MemoryStore,
+    ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+        assert!(lose(store, "export", &held).await);
+        Err("stopped after 6 of 100 files".into())
+    }
+    let (client, store) = shop();
+
+    let error = export(&client, &store).await.unwrap_err().downcast::<LockError>().unwrap();
+
+    assert_eq!(error.kind(), LockErrorKind::Lost { completed: true });
+    let text = error.to_string();
+    assert!(text.contains("may not be done") && !text.contains("completed"), "{text}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_attribute_wins_over_the_builder() {
     let (client, store) = strict_shop();
 

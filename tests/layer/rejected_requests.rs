@@ -315,6 +315,23 @@ on_basic_stores! {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn strict_layer_that_replaces_a_refusal_says_that_the_work_may_not_be_done() {
+    let store = Store::memory();
+    let layer = LockLayer::new(&store.client(), "layer:refused").strict();
+    let refuse = move || async move {
+        store.remove("layer:refused").await;
+        StatusCode::CONFLICT
+    };
+
+    let answer = ask(&Router::new().route("/", on_post(refuse).layer(layer)), post("/")).await;
+
+    let text = answer.text();
+    assert_eq!(answer.status, StatusCode::SERVICE_UNAVAILABLE);
+    assert!(text.contains("urn:distlock:lost-completed"), "{text}");
+    assert!(text.contains("may not be done") && !text.contains("Carried out"), "{text}");
+}
+
 on_basic_stores! {
     async fn answers_name_key_and_owner_only_if_asked_to(store: Store) {
         let key = unique_key("layer\"");

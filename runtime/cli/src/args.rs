@@ -248,7 +248,8 @@ re-enters the lock.
 
 Exit codes:
   that of the command, or 128+N if signal N ended it
-  123  the lock was lost, and the command was stopped
+  123  the lock was lost: the command was stopped or had ended, and its work
+       may not be done
   124  somebody else has the lock (-E sets another code)
   125  the request to the store failed, or the arguments are wrong
   126  the command cannot be run
