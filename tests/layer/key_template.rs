@@ -1,10 +1,11 @@
-//! Errors for key templates that are invalid, or that a request cannot fill.
+//! Errors for key templates that are invalid, or that a request cannot fill; spellings of a value.
 
 use axum::Router;
-use distlock::layer::LockLayer;
-use distlock::{LockClient, LockErrorKind};
+use axum::routing::post as on_post;
+use distlock::layer::{LockLayer, RequestHead};
+use distlock::{HeldLock, LockClient, LockError, LockErrorKind, LockKey, lock_key};
 
-use crate::kit::{ask, post};
+use crate::kit::{ask, post, with_header};
 
 #[test]
 fn template_that_cannot_be_is_an_error_that_says_what_to_write() {
@@ -33,6 +34,26 @@ fn template_that_cannot_be_is_an_error_that_says_what_to_write() {
 did you mean `<sku_id as u64>`?")]
 fn convenience_constructor_panics_with_the_same_text() {
     let _ = LockLayer::new(&LockClient::in_memory(), "layer:<sku_id as u65>");
+}
+
+#[tokio::test]
+async fn padding_of_binary_metadata_is_part_of_the_key_unless_a_function_trims_it() {
+    fn trimmed(request: &RequestHead<'_>) -> Result<LockKey, LockError> {
+        let id = request.header("id-bin")?.trim_end_matches('=');
+        Ok(lock_key!("layer:<id>"))
+    }
+    let client = LockClient::in_memory();
+    let as_sent = LockLayer::new(&client, "layer:<header:id-bin>");
+    for (layer, is_one_lock) in [(as_sent, false), (LockLayer::with_key(&client, trimmed), true)] {
+        let key_of = |held: HeldLock| async move { held.key().to_owned() };
+        let app = Router::new().route("/", on_post(key_of).route_layer(layer));
+
+        let padded = ask(&app, with_header(post("/"), "id-bin", "Bw==")).await;
+        let unpadded = ask(&app, with_header(post("/"), "id-bin", "Bw")).await;
+
+        assert_eq!(unpadded.text(), "layer:Bw");
+        assert_eq!(padded.text() == unpadded.text(), is_one_lock, "{}", padded.text());
+    }
 }
 
 #[tokio::test]
