@@ -40,6 +40,8 @@ pub mod http;
 #[cfg(feature = "stores")]
 mod mariadb;
 #[cfg(feature = "stores")]
+mod mock_mysql_proxy;
+#[cfg(feature = "stores")]
 mod mock_pooler;
 #[cfg(feature = "stores")]
 mod nginx;
@@ -79,6 +81,7 @@ pub use self::{
     deployment::Deployment,
     etcd_server::{Entry, Etcd, coded},
     mariadb::{MariadbServer, Rows, run as mysql_query},
+    mock_mysql_proxy::{MockMysqlProxy, MysqlProxyKind},
     mock_pooler::MockPooler,
     nginx::Nginx,
     postgres_server::{

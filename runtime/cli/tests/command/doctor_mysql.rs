@@ -1,7 +1,7 @@
 //! `doctor` on MariaDB and MySQL: it reports what a client cannot set for itself.
 
 use distlock::__private::MysqlSession;
-use testkit::{MariadbServer, mysql_query as query};
+use testkit::{MariadbServer, MockMysqlProxy, MysqlProxyKind, mysql_query as query};
 
 use crate::kit::{Place, findings as examine, output, remedy, text};
 
@@ -98,4 +98,24 @@ fn mysql_that_can_block_a_host_gets_a_note() {
         remedy(&findings, "ok version");
         assert!(!findings.iter().any(|(it, _)| it.starts_with("note hosts")), "{findings:#?}");
     }
+}
+
+#[test]
+fn commands_work_behind_a_mysql_proxy_that_refuses_select() {
+    let server = MariadbServer::start();
+    query(&server.url("mysql"), "CREATE DATABASE shop");
+    let proxy = MockMysqlProxy::start(&server, MysqlProxyKind::RefusesSelect);
+    let (place, url) = (Place::shared(), proxy.url("shop"));
+    let migrated = output(place.distlock("migrate").env("DISTLOCK_URL", &url));
+    assert!(migrated.status.success(), "{migrated:?}");
+
+    for script in ["distlock ls", "distlock inspect --json $K", "distlock run -n $K -- echo $K"] {
+        let said = output(place.run("", script).env("DISTLOCK_URL", &url));
+        assert!(said.status.success() && text(&said.stdout).contains(&place.key), "{said:?}");
+    }
+    let findings = examine(&url);
+    for start in ["ok version", "ok role", "ok tables", "ok clock", "ok locks"] {
+        remedy(&findings, start);
+    }
+    assert!(!findings.iter().any(|(it, _)| it.contains("not checked")), "{findings:#?}");
 }

@@ -21,7 +21,11 @@ impl Abandoned {
     /// another session, returns what one of them is doing.
     ///
     /// They are not killed: that would publish a commit that no replica has.
-    pub(super) async fn in_the_way(&self, conn: &mut Conn) -> Result<Option<String>, Error> {
+    pub(super) async fn in_the_way(
+        &self,
+        conn: &mut Conn,
+        settings: &str,
+    ) -> Result<Option<String>, Error> {
         let asked = self.0.lock().clone();
         if asked.len() <= TOLERATED {
             return Ok(None);
@@ -29,7 +33,7 @@ impl Abandoned {
         let ids = asked.iter().map(u64::to_string).collect::<Vec<_>>().join(", ");
         // After a restart or a failover, the same ids belong to sessions of other programs.
         let working = format!(
-            "SELECT id, state FROM information_schema.processlist \
+            "{settings}; SELECT id, state FROM information_schema.processlist \
              WHERE id IN ({ids}) AND id <> CONNECTION_ID() AND info LIKE '%distlock%'"
         );
         let working = match query(conn, &working).await {

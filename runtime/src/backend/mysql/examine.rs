@@ -5,7 +5,6 @@ use std::fmt;
 use super::config::MysqlConfig;
 use super::error::explain;
 use super::greeting::NewSession;
-use super::row::query;
 
 /// A session with MariaDB or MySQL, whether or not the server is the primary.
 pub struct MysqlSession {
@@ -23,7 +22,7 @@ impl MysqlSession {
 
     /// The rows that `statements` return. `NULL` is an empty text.
     pub async fn ask(&mut self, statements: &str) -> Result<Vec<Vec<String>>, String> {
-        let rows = query(&mut self.session.conn, statements).await;
+        let rows = self.session.query(statements).await;
         let rows = rows.map_err(|error| explain(&error, &self.config).to_string())?;
         Ok(rows.iter().map(|row| row.texts().collect()).collect())
     }

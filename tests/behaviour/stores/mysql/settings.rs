@@ -33,7 +33,7 @@ async fn defaults_of_sessions_do_not_matter() {
 }
 
 /// Makes each kind of request once, on keys that begin with `prefix`.
-async fn use_everything(url: String, prefix: String) -> Result<(), LockError> {
+pub(super) async fn use_everything(url: String, prefix: String) -> Result<(), LockError> {
     let builder = || patient(&url).wait(Duration::ZERO).lease(LONG);
     let (client, other) = (builder().connect().await?, builder().connect().await?);
     let [first, second] = ["a", "b"].map(|key| LockKey::literal(format!("{prefix}{key}")));
