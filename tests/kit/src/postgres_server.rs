@@ -1,4 +1,4 @@
-//! A PostgreSQL server for tests, and a pooler in front of it.
+//! A PostgreSQL server for tests, and poolers in front of it.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -137,6 +137,21 @@ impl PostgresServer {
         url
     }
 
+    /// The URL of a database on the [shared](Self::shared) server, through Pgpool-II. The first call
+    /// starts Pgpool-II, which ends with the process.
+    pub fn url_through_pgpool(database: &str) -> String {
+        static STARTED: Once = Once::new();
+        let server = Self::shared();
+        STARTED.call_once(|| {
+            at_exit::stop(&start_pgpool(&server.folder), "INT", &server.folder);
+            let url = server.url_at(PGPOOL_PORT, "postgres");
+            eventually_blocking("pgpool answers", START_LIMIT, || {
+                try_query(&url, "SELECT 1").is_ok()
+            });
+        });
+        server.url_at(PGPOOL_PORT, database)
+    }
+
     /// The URL of `database` through the Unix socket for `port`.
     pub fn url_at(&self, port: u16, database: &str) -> String {
         format!("postgres://postgres@{}:{port}/{database}", self.host())
@@ -193,6 +208,23 @@ fn start_pooler(folder: &Path, sessions: usize) -> Child {
     let pooler = pooler.arg(&settings);
     let log = settings.with_extension("log");
     log_to(pooler, &log).spawn().expect("pgbouncer is installed")
+}
+
+fn start_pgpool(folder: &Path) -> Child {
+    let settings = folder.join("pgpool.conf");
+    let folder = folder.display();
+    // Version 4.4 renamed `socket_dir`. Each version ignores the name that it does not know.
+    let text = format!(
+        "backend_clustering_mode='streaming_replication'\nbackend_hostname0='{folder}'\n\
+         backend_port0=5432\nbackend_weight0=1\nsr_check_period=0\nlisten_addresses=''\n\
+         port={PGPOOL_PORT}\nsocket_dir='{folder}'\nunix_socket_directories='{folder}'\n\
+         pcp_listen_addresses=''\npcp_socket_dir='{folder}'\npid_file_name='{folder}/pgpool.pid'\n\
+         logdir='{folder}'\npool_passwd=''\n"
+    );
+    fs::write(&settings, text).unwrap();
+    let mut pgpool = as_postgres(Path::new("pgpool"));
+    let pgpool = pgpool.args(["--dont-detach", "--config-file"]).arg(&settings);
+    log_to(pgpool, &settings.with_extension("log")).spawn().expect("pgpool2 is installed")
 }
 
 fn log_to<'a>(program: &'a mut Command, path: &Path) -> &'a mut Command {
@@ -259,6 +291,7 @@ pub fn try_query(
 const START_LIMIT: Duration = Duration::from_secs(60);
 
 const POOLER_PORT: u16 = 6432;
+const PGPOOL_PORT: u16 = 9999;
 
 /// How many sessions the pooler has for all clients of a database.
 pub const POOLED_SESSIONS: usize = 5;

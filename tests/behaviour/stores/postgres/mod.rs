@@ -20,6 +20,7 @@ use crate::programs::processes::{Play, assert_no_overlap, freeze_and_kill_proces
 mod commits;
 mod migration;
 mod permissions;
+mod pgpool;
 mod plans;
 mod pooled_messages;
 mod pooler;
@@ -48,10 +49,16 @@ pub(crate) fn start_with_tls(
     (PostgresServer::start_with(&settings, &[&tls, files].concat()), port)
 }
 
-/// Makes a database with the tables, and returns its name.
-async fn new_database(server: &PostgresServer) -> String {
+/// Makes a database without the tables, and returns its name.
+fn empty_database(server: &PostgresServer) -> String {
     let name = unique_key("test").replace([':', '-'], "_");
     postgres_query(&server.url("postgres"), &format!("CREATE DATABASE {name}"));
+    name
+}
+
+/// Makes a database with the tables, and returns its name.
+async fn new_database(server: &PostgresServer) -> String {
+    let name = empty_database(server);
     client(&server.url(&name)).await;
     name
 }

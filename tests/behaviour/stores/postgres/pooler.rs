@@ -1,12 +1,13 @@
-//! Poolers that refuse clients, each in its own words.
+//! Poolers that refuse clients, each in its own words, or that imitate their startup options.
 
+use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 
-use testkit::{PostgresServer, Proxy, patient};
-use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
-use tokio::net::{TcpListener, UnixStream};
+use testkit::{PostgresServer, Proxy, eventually, patient};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, copy_bidirectional};
+use tokio::net::{TcpListener, TcpStream, UnixStream};
 
-use super::{client, new_database};
+use super::{client, new_database, value};
 use crate::common::{LONG, LockText, ms};
 
 /// Starts a mock of a pooler. It refuses each client whose first message contains `word`, with this
@@ -23,18 +24,13 @@ async fn start_refusing(
             let socket = socket.clone();
             // Either side may hang up at any time, which ends the task.
             tokio::spawn(async move {
-                let length = client.read_u32().await?;
-                let mut startup = vec![0; length as usize - 4];
-                client.read_exact(&mut startup).await?;
+                let startup = read_body(&mut client).await?;
                 if String::from_utf8_lossy(&startup).contains(word) {
                     let fields = format!("SFATAL\0C{code}\0M{text}\0\0");
-                    let length = u32::try_from(fields.len() + 4).unwrap().to_be_bytes();
-                    return client
-                        .write_all(&[b"E", &length[..], fields.as_bytes()].concat())
-                        .await;
+                    return client.write_all(&frame(b"E", fields.as_bytes())).await;
                 }
                 let mut server = UnixStream::connect(socket).await?;
-                server.write_all(&[&length.to_be_bytes(), &startup[..]].concat()).await?;
+                server.write_all(&frame(b"", &startup)).await?;
                 copy_bidirectional(&mut client, &mut server).await.map(drop)
             });
         }
@@ -101,6 +97,83 @@ async fn a_password_that_a_pooler_has_refused_is_not_sent_again_without_options(
     locks.migrate().await.unwrap_err();
 
     assert_eq!(proxy.connections(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_session_that_a_pooler_shares_keeps_its_settings_although_it_has_our_startup_option() {
+    let server = PostgresServer::start();
+    client(&server.url("postgres")).await;
+    let application = server.url_through_pooler("postgres", 1);
+    // PgBouncer sets the name for each client, and each transaction resets its own settings.
+    let session = "SELECT concat_ws(' ', \
+        (SELECT string_agg(name || '=' || setting, ' ' ORDER BY name) FROM pg_settings \
+         WHERE source = 'session' AND name !~ '^(application_name|transaction_)'), \
+        (SELECT string_agg(name, ' ') FROM pg_prepared_statements), \
+        (SELECT string_agg(name, ' ') FROM pg_listening_channels() name))";
+    let before = value(&application, session);
+    let url = format!("postgres://postgres@{}/postgres", start_repeating(&server).await);
+    let (holder, waiter) = (client(&url).await, client(&url).await);
+
+    let held = holder.on("k").lease(10 * LONG).wait(LONG).acquire().await.unwrap();
+    let waiting = tokio::spawn(waiter.on("k").wait(LONG).acquire());
+    let is_queued = async || value(&application, "SELECT count(*) FROM distlock.places") == "1";
+    eventually("the waiter has queued", LONG, is_queued).await;
+
+    assert_ne!(value(&application, "SHOW distlock.session"), "", "the pooler has set it");
+    assert_eq!(value(&application, session), before);
+    held.release().await.unwrap();
+    waiting.await.unwrap().unwrap().release().await.unwrap();
+}
+
+/// Starts a mock of PgDog, which runs a client's startup option as a `SET` before each of its messages.
+/// The sessions are those of the server's PgBouncer.
+async fn start_repeating(server: &PostgresServer) -> SocketAddr {
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+    let (address, socket) = (listener.local_addr().unwrap(), server.folder().join(".s.PGSQL.6432"));
+    tokio::spawn(async move {
+        while let Ok((client, _)) = listener.accept().await {
+            // Either side may hang up at any time, which ends the task.
+            tokio::spawn(repeat_option(client, UnixStream::connect(&socket).await.unwrap()));
+        }
+    });
+    address
+}
+
+async fn repeat_option(mut client: TcpStream, mut pool: UnixStream) -> io::Result<()> {
+    let startup = String::from_utf8(read_body(&mut client).await?).unwrap();
+    let (head, options) = startup.split_once("options\0").unwrap();
+    let (option, tail) = options.split_once('\0').unwrap();
+    let set = format!("SET {}'\0", option.replace("-c ", "").replace('=', " = '"));
+    pool.write_all(&frame(b"", format!("{head}{tail}").as_bytes())).await?;
+    loop {
+        client.write_all(&read_reply(&mut pool).await?).await?;
+        let message = frame(&[client.read_u8().await?], &read_body(&mut client).await?);
+        pool.write_all(&frame(b"Q", set.as_bytes())).await?;
+        read_reply(&mut pool).await?;
+        pool.write_all(&message).await?;
+    }
+}
+
+/// Reads up to the frame `ReadyForQuery`.
+async fn read_reply(pool: &mut UnixStream) -> io::Result<Vec<u8>> {
+    let mut reply = Vec::new();
+    loop {
+        let kind = pool.read_u8().await?;
+        reply.extend(frame(&[kind], &read_body(pool).await?));
+        if kind == b'Z' {
+            return Ok(reply);
+        }
+    }
+}
+
+async fn read_body(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
+    let mut body = vec![0; from.read_u32().await? as usize - 4];
+    from.read_exact(&mut body).await?;
+    Ok(body)
+}
+
+fn frame(kind: &[u8], body: &[u8]) -> Vec<u8> {
+    [kind, &u32::try_from(body.len() + 4).unwrap().to_be_bytes(), body].concat()
 }
 
 const RDS_PROXY: (&str, &str) =
