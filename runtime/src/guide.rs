@@ -1,26 +1,29 @@
 //! The manual: a guide to read in order, and a reference.
 //!
-#![doc = include_str!("links.md")]
-#![doc = include_str!("../docs/README.md")]
+#![cfg_attr(doc, doc = include_str!("links.md"))]
+#![cfg_attr(doc, doc = include_str!("../docs/README.md"))]
 
 // Each page is a file in `docs/`, whose links point to other files so that it reads well in the
 // repository. The first definition of a link wins, so `links.md` precedes each page and redirects
 // those links to modules. A page whose examples need a feature has no doctests without it, and one
 // whose examples need sqlx has none: `tests/recipes` runs those, on real servers.
+//
+// Only rustdoc includes the pages, so that editing one does not rebuild the library. It sets `doc`
+// also when it collects doctests.
 
 /// Locking a function with [`#[distributed_lock]`](macro@crate::distributed_lock).
 ///
 #[cfg(feature = "macros")]
-#[doc = include_str!("links.md")]
-#[cfg_attr(any(not(doctest), feature = "blocking"), doc = include_str!("../docs/distributed_lock.md"))]
+#[cfg_attr(doc, doc = include_str!("links.md"))]
+#[cfg_attr(all(doc, any(not(doctest), feature = "blocking")), doc = include_str!("../docs/distributed_lock.md"))]
 pub mod attribute {}
 
 /// Taking locks without the attribute: [`LockClient`](crate::LockClient),
 /// [`LockRequest`](crate::LockRequest), [`LockGuard`](crate::LockGuard) and
 /// [`HeldLock`](crate::HeldLock).
 ///
-#[doc = include_str!("links.md")]
-#[doc = include_str!("../docs/by-hand.md")]
+#[cfg_attr(doc, doc = include_str!("links.md"))]
+#[cfg_attr(doc, doc = include_str!("../docs/by-hand.md"))]
 pub mod by_hand {}
 
 // A page of earlier releases, whose text is now in `stores` and `guarantees`.
@@ -30,303 +33,303 @@ pub mod choosing {}
 /// Locks in a Redis Cluster.
 ///
 #[cfg(feature = "cluster")]
-#[doc = include_str!("links.md")]
-#[doc = include_str!("../docs/cluster.md")]
+#[cfg_attr(doc, doc = include_str!("links.md"))]
+#[cfg_attr(doc, doc = include_str!("../docs/cluster.md"))]
 pub mod cluster {}
 
 /// The command `distlock`: locks for scripts and operators.
 ///
-#[doc = include_str!("links.md")]
-#[doc = include_str!("../docs/command.md")]
+#[cfg_attr(doc, doc = include_str!("links.md"))]
+#[cfg_attr(doc, doc = include_str!("../docs/command.md"))]
 pub mod command {}
 
 /// Migrating from another lock library, or sharing keys with one.
 ///
-#[doc = include_str!("links.md")]
-#[doc = include_str!("../docs/coming-from.md")]
+#[cfg_attr(doc, doc = include_str!("links.md"))]
+#[cfg_attr(doc, doc = include_str!("../docs/coming-from.md"))]
 pub mod coming_from {}
 
 /// What stays the same from release to release.
 ///
-#[doc = include_str!("links.md")]
-#[doc = include_str!("../docs/compatibility.md")]
+#[cfg_attr(doc, doc = include_str!("links.md"))]
+#[cfg_attr(doc, doc = include_str!("../docs/compatibility.md"))]
 pub mod compatibility {}
 
 /// Keys, leases, waiting and lost locks, and how to choose their settings.
 ///
-#[doc = include_str!("links.md")]
-#[doc = include_str!("../docs/concepts.md")]
+#[cfg_attr(doc, doc = include_str!("links.md"))]
+#[cfg_attr(doc, doc = include_str!("../docs/concepts.md"))]
 pub mod concepts {}
 
 /// Connecting to a store: URLs, connections, passwords and TLS.
 ///
-#[doc = include_str!("links.md")]
-#[doc = include_str!("../docs/connecting.md")]
+#[cfg_attr(doc, doc = include_str!("links.md"))]
+#[cfg_attr(doc, doc = include_str!("../docs/connecting.md"))]
 pub mod connecting {}
 
 /// Why the lock is correct: the lease rule, its assumptions, and the critique of Redlock.
 ///
-#[doc = include_str!("links.md")]
-#[doc = include_str!("../docs/correctness.md")]
+#[cfg_attr(doc, doc = include_str!("links.md"))]
+#[cfg_attr(doc, doc = include_str!("../docs/correctness.md"))]
 pub mod correctness {}
 
 /// Measured figures, compared with hand-written commands and other libraries.
 ///
-#[doc = include_str!("links.md")]
-#[doc = include_str!("../docs/costs.md")]
+#[cfg_attr(doc, doc = include_str!("links.md"))]
+#[cfg_attr(doc, doc = include_str!("../docs/costs.md"))]
 pub mod costs {}
 
 /// Taking a service to production: Redis settings, shutdown, probes and Kubernetes.
 ///
 // No doctests: `tests/recipes` runs this program.
-#[doc = include_str!("links.md")]
-#[cfg_attr(not(doctest), doc = include_str!("../docs/deploying.md"))]
+#[cfg_attr(doc, doc = include_str!("links.md"))]
+#[cfg_attr(all(doc, not(doctest)), doc = include_str!("../docs/deploying.md"))]
 pub mod deploying {}
 
 /// Every kind of [`LockError`](crate::LockError), and what to do about it.
 ///
-#[doc = include_str!("links.md")]
-#[doc = include_str!("../docs/error-kinds.md")]
+#[cfg_attr(doc, doc = include_str!("links.md"))]
+#[cfg_attr(doc, doc = include_str!("../docs/error-kinds.md"))]
 pub mod error_kinds {}
 
 /// Handling a [`LockError`](crate::LockError) in your own error type and in HTTP responses.
 ///
 // No doctests: `tests/recipes` runs this code.
-#[doc = include_str!("links.md")]
-#[cfg_attr(not(doctest), doc = include_str!("../docs/errors.md"))]
+#[cfg_attr(doc, doc = include_str!("links.md"))]
+#[cfg_attr(all(doc, not(doctest)), doc = include_str!("../docs/errors.md"))]
 pub mod errors {}
 
 /// Locks in etcd: connecting, permissions, failovers, and what is different there.
 ///
-#[doc = include_str!("links.md")]
-#[doc = include_str!("../docs/etcd.md")]
+#[cfg_attr(doc, doc = include_str!("links.md"))]
+#[cfg_attr(doc, doc = include_str!("../docs/etcd.md"))]
 pub mod etcd {}
 
 /// One lock for Rust and Java services: [`LockFormat`](crate::settings::LockFormat).
 ///
 #[cfg(feature = "redis")]
-#[doc = include_str!("links.md")]
-#[doc = include_str!("../docs/redisson.md")]
+#[cfg_attr(doc, doc = include_str!("links.md"))]
+#[cfg_attr(doc, doc = include_str!("../docs/redisson.md"))]
 pub mod redisson {}
 
 /// Letting a database refuse the write of an earlier holder: [`FencingToken`](crate::FencingToken).
 ///
-#[doc = include_str!("links.md")]
-#[cfg_attr(not(doctest), doc = include_str!("../docs/fencing.md"))]
+#[cfg_attr(doc, doc = include_str!("links.md"))]
+#[cfg_attr(all(doc, not(doctest)), doc = include_str!("../docs/fencing.md"))]
 pub mod fencing {}
 
 /// Locks in files, for processes on one machine.
 ///
-#[doc = include_str!("links.md")]
-#[doc = include_str!("../docs/files.md")]
+#[cfg_attr(doc, doc = include_str!("links.md"))]
+#[cfg_attr(doc, doc = include_str!("../docs/files.md"))]
 pub mod files {}
 
 /// What distlock writes to each store.
 ///
-#[doc = include_str!("links.md")]
-#[doc = include_str!("../docs/formats.md")]
+#[cfg_attr(doc, doc = include_str!("links.md"))]
+#[cfg_attr(doc, doc = include_str!("../docs/formats.md"))]
 pub mod formats {}
 
 /// A walk-through: a locked function and a locked route, in two instances on Redis.
 ///
-#[doc = include_str!("links.md")]
-#[cfg_attr(any(not(doctest), feature = "axum"), doc = include_str!("../docs/getting-started.md"))]
+#[cfg_attr(doc, doc = include_str!("links.md"))]
+#[cfg_attr(all(doc, any(not(doctest), feature = "axum")), doc = include_str!("../docs/getting-started.md"))]
 pub mod getting_started {}
 
 /// The terms of this manual.
 ///
-#[doc = include_str!("links.md")]
-#[doc = include_str!("../docs/glossary.md")]
+#[cfg_attr(doc, doc = include_str!("links.md"))]
+#[cfg_attr(doc, doc = include_str!("../docs/glossary.md"))]
 pub mod glossary {}
 
 /// A server of tonic with locks: streams, health checks, deadlines and retries.
 ///
 // No doctests: `tests/layer` runs this server.
-#[doc = include_str!("links.md")]
-#[cfg_attr(not(doctest), doc = include_str!("../docs/grpc.md"))]
+#[cfg_attr(doc, doc = include_str!("links.md"))]
+#[cfg_attr(all(doc, not(doctest)), doc = include_str!("../docs/grpc.md"))]
 pub mod grpc {}
 
 /// What a lock guarantees and what it does not, and when you need no lock.
 ///
-#[doc = include_str!("links.md")]
-#[cfg_attr(not(doctest), doc = include_str!("../docs/guarantees.md"))]
+#[cfg_attr(doc, doc = include_str!("links.md"))]
+#[cfg_attr(all(doc, not(doctest)), doc = include_str!("../docs/guarantees.md"))]
 pub mod guarantees {}
 
 /// How each guarantee is tested, and what is not covered.
 ///
-#[doc = include_str!("links.md")]
-#[doc = include_str!("../docs/how-it-is-tested.md")]
+#[cfg_attr(doc, doc = include_str!("links.md"))]
+#[cfg_attr(doc, doc = include_str!("../docs/how-it-is-tested.md"))]
 pub mod how_it_is_tested {}
 
 /// Running a job once at each tick, across all instances: [`Job`](crate::jobs::Job).
 ///
-#[doc = include_str!("links.md")]
-#[cfg_attr(any(not(doctest), feature = "cron"), doc = include_str!("../docs/jobs.md"))]
+#[cfg_attr(doc, doc = include_str!("links.md"))]
+#[cfg_attr(all(doc, any(not(doctest), feature = "cron")), doc = include_str!("../docs/jobs.md"))]
 pub mod jobs {}
 
 /// Naming locks: [`LockKey`](crate::LockKey), [`lock_key!`](crate::lock_key) and
 /// [`lock_template!`](crate::lock_template).
 ///
-#[doc = include_str!("links.md")]
-#[doc = include_str!("../docs/keys.md")]
+#[cfg_attr(doc, doc = include_str!("links.md"))]
+#[cfg_attr(doc, doc = include_str!("../docs/keys.md"))]
 pub mod keys {}
 
 /// Read-write locks, semaphores and rate limits: [`shared`](crate::settings::LockOptions::shared)
 /// and [`max_holders`](crate::settings::LockOptions::max_holders).
 ///
-#[doc = include_str!("links.md")]
-#[doc = include_str!("../docs/kinds.md")]
+#[cfg_attr(doc, doc = include_str!("links.md"))]
+#[cfg_attr(doc, doc = include_str!("../docs/kinds.md"))]
 pub mod kinds {}
 
 /// Leader election: [`Leader`](crate::jobs::Leader).
 ///
-#[doc = include_str!("links.md")]
-#[cfg_attr(any(not(doctest), feature = "cron"), doc = include_str!("../docs/leader.md"))]
+#[cfg_attr(doc, doc = include_str!("links.md"))]
+#[cfg_attr(all(doc, any(not(doctest), feature = "cron")), doc = include_str!("../docs/leader.md"))]
 pub mod leader {}
 
 /// Metrics, traces and logs.
 ///
-#[doc = include_str!("links.md")]
-#[doc = include_str!("../docs/metrics.md")]
+#[cfg_attr(doc, doc = include_str!("links.md"))]
+#[cfg_attr(doc, doc = include_str!("../docs/metrics.md"))]
 pub mod metrics {}
 
 /// Locks in a MariaDB or MySQL database: tables, permissions, failover.
 ///
-#[doc = include_str!("links.md")]
-#[doc = include_str!("../docs/mysql.md")]
+#[cfg_attr(doc, doc = include_str!("links.md"))]
+#[cfg_attr(doc, doc = include_str!("../docs/mysql.md"))]
 pub mod mysql {}
 
 /// Calling locked code from locked code, and spawning tasks there:
 /// [`LockScope`](crate::tasks::LockScope).
 ///
-#[doc = include_str!("links.md")]
-#[doc = include_str!("../docs/nesting.md")]
+#[cfg_attr(doc, doc = include_str!("links.md"))]
+#[cfg_attr(doc, doc = include_str!("../docs/nesting.md"))]
 #[doc(alias("reentrant", "reentrancy"))]
 pub mod nesting {}
 
 /// Troubleshooting, and inspecting and freeing locks: [`inspect`](crate::LockClient::inspect) and
 /// [`force_unlock`](crate::LockClient::force_unlock).
 ///
-#[doc = include_str!("links.md")]
-#[doc = include_str!("../docs/operating.md")]
+#[cfg_attr(doc, doc = include_str!("links.md"))]
+#[cfg_attr(doc, doc = include_str!("../docs/operating.md"))]
 pub mod operating {}
 
 /// Every setting, its default, and where to set it: [`LockOptions`](crate::settings::LockOptions)
 /// and [`LockClientBuilder`](crate::settings::LockClientBuilder).
 ///
-#[doc = include_str!("links.md")]
-#[cfg_attr(any(not(doctest), feature = "serde"), doc = include_str!("../docs/options.md"))]
+#[cfg_attr(doc, doc = include_str!("links.md"))]
+#[cfg_attr(all(doc, any(not(doctest), feature = "serde")), doc = include_str!("../docs/options.md"))]
 pub mod options {}
 
 /// What happens to callers and holders when the store is down or fails over, or a holder dies.
 ///
-#[doc = include_str!("links.md")]
-#[doc = include_str!("../docs/outages.md")]
+#[cfg_attr(doc, doc = include_str!("links.md"))]
+#[cfg_attr(doc, doc = include_str!("../docs/outages.md"))]
 pub mod outages {}
 
 /// What happens when more calls arrive than a key or a store can serve.
 ///
-#[doc = include_str!("links.md")]
-#[doc = include_str!("../docs/overload.md")]
+#[cfg_attr(doc, doc = include_str!("links.md"))]
+#[cfg_attr(doc, doc = include_str!("../docs/overload.md"))]
 pub mod overload {}
 
 /// The web page for operators: [`LocksPage`](crate::page::LocksPage).
 ///
 #[cfg(feature = "page")]
-#[doc = include_str!("links.md")]
-#[cfg_attr(any(not(doctest), feature = "axum"), doc = include_str!("../docs/page.md"))]
+#[cfg_attr(doc, doc = include_str!("links.md"))]
+#[cfg_attr(all(doc, any(not(doctest), feature = "axum")), doc = include_str!("../docs/page.md"))]
 // Rustdoc does not copy the screenshot.
 #[doc = "\n<style>img[src='page.png'] { display: none }</style>"]
 pub mod page {}
 
 /// Locks in a PostgreSQL database: URLs, tables, permissions, poolers, failovers.
 ///
-#[doc = include_str!("links.md")]
-#[doc = include_str!("../docs/postgres.md")]
+#[cfg_attr(doc, doc = include_str!("links.md"))]
+#[cfg_attr(doc, doc = include_str!("../docs/postgres.md"))]
 pub mod postgres {}
 
 /// Redlock on a quorum of Redis servers, and waiting for replicas.
 ///
-#[doc = include_str!("links.md")]
-#[doc = include_str!("../docs/quorum.md")]
+#[cfg_attr(doc, doc = include_str!("links.md"))]
+#[cfg_attr(doc, doc = include_str!("../docs/quorum.md"))]
 pub mod quorum {}
 
 /// Code to paste for six uses, such as a cart, a cache and a payment.
 ///
-#[doc = include_str!("links.md")]
-#[cfg_attr(not(doctest), doc = include_str!("../docs/recipes.md"))]
+#[cfg_attr(doc, doc = include_str!("links.md"))]
+#[cfg_attr(all(doc, not(doctest)), doc = include_str!("../docs/recipes.md"))]
 pub mod recipes {}
 
 /// Locks in Redis or Valkey: URLs, permissions, Sentinel, proxies, versions.
 ///
-#[doc = include_str!("links.md")]
-#[doc = include_str!("../docs/redis.md")]
+#[cfg_attr(doc, doc = include_str!("links.md"))]
+#[cfg_attr(doc, doc = include_str!("../docs/redis.md"))]
 pub mod redis {}
 
 /// Locking routes of axum and other services: [`layer`](crate::layer).
 ///
-#[doc = include_str!("links.md")]
-#[cfg_attr(any(not(doctest), all(feature = "axum", feature = "page")), doc = include_str!("../docs/routes.md"))]
+#[cfg_attr(doc, doc = include_str!("links.md"))]
+#[cfg_attr(all(doc, any(not(doctest), all(feature = "axum", feature = "page"))), doc = include_str!("../docs/routes.md"))]
 pub mod routes {}
 
 /// Request bodies, streamed responses, retries and the order of layers.
 ///
-#[doc = include_str!("links.md")]
-#[cfg_attr(any(not(doctest), all(feature = "axum", feature = "page")), doc = include_str!("../docs/routes-in-depth.md"))]
+#[cfg_attr(doc, doc = include_str!("links.md"))]
+#[cfg_attr(all(doc, any(not(doctest), all(feature = "axum", feature = "page"))), doc = include_str!("../docs/routes-in-depth.md"))]
 pub mod routes_in_depth {}
 
 /// Locking several keys in one call.
 ///
-#[doc = include_str!("links.md")]
-#[doc = include_str!("../docs/several-keys.md")]
+#[cfg_attr(doc, doc = include_str!("links.md"))]
+#[cfg_attr(doc, doc = include_str!("../docs/several-keys.md"))]
 pub mod several_keys {}
 
 /// Ending a program without leaving locks behind.
 ///
 // No doctests: `tests/behaviour` runs this program, and sends it the signal.
-#[doc = include_str!("links.md")]
-#[cfg_attr(not(doctest), doc = include_str!("../docs/shutdown.md"))]
+#[cfg_attr(doc, doc = include_str!("links.md"))]
+#[cfg_attr(all(doc, not(doctest)), doc = include_str!("../docs/shutdown.md"))]
 pub mod shutdown {}
 
 /// A shop that does not oversell, on axum, sqlx and PostgreSQL.
 ///
-#[doc = include_str!("links.md")]
-#[cfg_attr(not(doctest), doc = include_str!("../docs/stock.md"))]
+#[cfg_attr(doc, doc = include_str!("links.md"))]
+#[cfg_attr(all(doc, not(doctest)), doc = include_str!("../docs/stock.md"))]
 pub mod stock {}
 
 /// Choosing a store: the URL, the Cargo feature and the capabilities of each.
 ///
-#[doc = include_str!("links.md")]
-#[doc = include_str!("../docs/stores.md")]
+#[cfg_attr(doc, doc = include_str!("links.md"))]
+#[cfg_attr(doc, doc = include_str!("../docs/stores.md"))]
 pub mod stores {}
 
 /// Testing your code: [`MemoryStore`](crate::testing::MemoryStore),
 /// [races](crate::testing::race_rounds) and simulated failures.
 ///
-#[doc = include_str!("links.md")]
-#[doc = include_str!("../docs/testing.md")]
+#[cfg_attr(doc, doc = include_str!("links.md"))]
+#[cfg_attr(doc, doc = include_str!("../docs/testing.md"))]
 pub mod testing {}
 
 /// Racing other code, what a passing race proves, and a fault drill for your service.
 ///
-#[doc = include_str!("links.md")]
-#[doc = include_str!("../docs/testing-in-depth.md")]
+#[cfg_attr(doc, doc = include_str!("links.md"))]
+#[cfg_attr(doc, doc = include_str!("../docs/testing-in-depth.md"))]
 pub mod testing_in_depth {}
 
 /// The order in which waiters get a lock, and when.
 ///
-#[doc = include_str!("links.md")]
-#[doc = include_str!("../docs/waiting.md")]
+#[cfg_attr(doc, doc = include_str!("links.md"))]
+#[cfg_attr(doc, doc = include_str!("../docs/waiting.md"))]
 pub mod waiting {}
 
 /// The macros' warnings: how to silence one, and which mistakes they miss.
 ///
-#[doc = include_str!("links.md")]
-#[doc = include_str!("../docs/warnings.md")]
+#[cfg_attr(doc, doc = include_str!("links.md"))]
+#[cfg_attr(doc, doc = include_str!("../docs/warnings.md"))]
 pub mod warnings {}
 
 /// Locks in ZooKeeper: one session carries all locks of a process.
 ///
-#[doc = include_str!("links.md")]
-#[doc = include_str!("../docs/zookeeper.md")]
+#[cfg_attr(doc, doc = include_str!("links.md"))]
+#[cfg_attr(doc, doc = include_str!("../docs/zookeeper.md"))]
 pub mod zookeeper {}

@@ -1,5 +1,6 @@
-#![doc = include_str!("links.md")]
-#![doc = include_str!("../README.md")]
+#![cfg_attr(doc, doc = include_str!("links.md"))]
+#![cfg_attr(doc, doc = include_str!("../README.md"))]
+#![cfg_attr(not(doc), doc = "Distributed locks for tokio. The module `guide` has the manual.")]
 // Nightly's next trait solver exceeds the default while it proves that the futures of the stores are
 // `Send`.
 #![recursion_limit = "256"]
@@ -180,7 +181,8 @@ macro_rules! lock_key {
 /// one lock. `key` takes exactly the same type, here `&u64` (for `as str` a `&str`, for `as uuid` a
 /// `&uuid::Uuid`), so the attribute and the route always build the same key from the same value.
 ///
-/// It takes all [options](guide::options) of a lock but `name`, written as in the attribute.
+/// It takes all [options](guide::options) of a lock but `name`, written as in the attribute. They are
+/// evaluated at each call of `key`, and for each request of a `LockLayer`.
 ///
 /// ```
 /// use distlock::{LockClient, LockError, distributed_lock, lock_template};

@@ -84,6 +84,17 @@ fn pages_define_the_labels_that_they_use() {
     }
 }
 
+/// Cargo rebuilds a crate, and all that depend on it, if a file that it includes has changed.
+#[test]
+fn only_rustdoc_includes_the_pages() {
+    for file in ["runtime/src/guide.rs", "runtime/src/lib.rs"] {
+        for line in read(Path::new(file)).lines().filter(|line| line.contains("include_str!")) {
+            let needs_doc = line.contains("[cfg_attr(doc,") || line.contains("[cfg_attr(all(doc,");
+            assert!(needs_doc, "{file}: include the page only under `cfg(doc)`: {line}");
+        }
+    }
+}
+
 #[test]
 fn pages_for_contributors_name_files_that_exist() {
     let mut files = Vec::new();
