@@ -10,7 +10,8 @@ use crate::backend::{Lock, StoreError, StoreResult};
 
 /// The nodes that a session has or may have, and the size of their paths.
 pub(super) struct Nodes {
-    by_lock: HashMap<Lock, Node>,
+    /// Each record, with its share of `bytes`.
+    by_lock: HashMap<Lock, (Node, usize)>,
     root_bytes: usize,
     bytes: usize,
 }
@@ -46,25 +47,29 @@ impl Nodes {
     }
 
     pub(super) fn insert(&mut self, lock: &Lock, node: Node) -> Option<Node> {
-        let former = self.by_lock.insert(lock.clone(), node);
-        if former.is_none() {
-            self.bytes += self.bytes_of(lock);
+        if let Some(former) = self.get_mut(lock) {
+            return Some(std::mem::replace(former, node));
         }
-        former
+        // Each creation is recorded first, so an unknown owner that is released has no node in this
+        // session. An outage leaves many such releases, which must not use up the room.
+        let bytes = if node.state == NodeState::Removing { 0 } else { self.bytes_of(lock) };
+        self.bytes += bytes;
+        self.by_lock.insert(lock.clone(), (node, bytes));
+        None
     }
 
     pub(super) fn remove(&mut self, lock: &Lock) {
-        if self.by_lock.remove(lock).is_some() {
-            self.bytes -= self.bytes_of(lock);
+        if let Some((_, bytes)) = self.by_lock.remove(lock) {
+            self.bytes -= bytes;
         }
     }
 
     pub(super) fn get_mut(&mut self, lock: &Lock) -> Option<&mut Node> {
-        self.by_lock.get_mut(lock)
+        self.by_lock.get_mut(lock).map(|(node, _)| node)
     }
 
     pub(super) fn get(&self, lock: &Lock) -> Option<&Node> {
-        self.by_lock.get(lock)
+        self.by_lock.get(lock).map(|(node, _)| node)
     }
 
     /// Fails if a node for `lock` would make a record that is too large for the servers.
@@ -82,7 +87,7 @@ impl Nodes {
                 "this client holds or waits for {} locks, the most that one ZooKeeper session can \
                  safely have: release some, spread them over several clients, or shorten the path \
                  in the URL or the instance name",
-                self.by_lock.len()
+                self.by_lock.values().filter(|(_, bytes)| *bytes > 0).count()
             )));
         }
         Ok(())
@@ -109,3 +114,30 @@ impl NodeState {
 /// the paths of all its nodes. A server that reads one of twice that setting stops, and does not
 /// start again.
 const LARGEST_RECORD: usize = 1_000_000;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backend::contract::lock;
+
+    #[test]
+    fn release_in_flight_takes_room_only_if_its_owner_may_have_a_node() {
+        let node = |state| Node { path: None, state, token: None };
+        let locks: Vec<_> = (0..20_000).map(|at| lock(&format!("k{at}"), "ours")).collect();
+        for may_have_node in [false, true] {
+            let mut nodes = Nodes::under("/locks");
+            for lock in &locks {
+                if may_have_node {
+                    nodes.insert(lock, node(NodeState::Creating { until: Instant::now() }));
+                }
+                nodes.insert(lock, node(NodeState::Removing));
+            }
+            assert_eq!(nodes.check_room(&lock("next", "ours")).is_err(), may_have_node);
+
+            for lock in &locks {
+                nodes.remove(lock);
+            }
+            assert_eq!(nodes.bytes, 0);
+        }
+    }
+}
