@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::thread;
 use std::time::Duration;
 
-use simulator::{Liveness, Rewrite, Rule, Run, Scenario, StoreKind};
+use simulator::{Liveness, Rewrite, Rule, Run, Scenario, StoreKind, check_recovery};
 
 #[test]
 fn no_rule_is_broken_on_the_memory_store() {
@@ -37,6 +37,17 @@ fn every_call_is_served_that_the_store_has_capacity_for() {
         required += outcome.required;
     }
     assert!(required > 10_000, "only {required} calls had to be served");
+}
+
+#[test]
+fn load_is_served_again_after_a_burst_or_a_stall() {
+    expect_recovery(0..4);
+}
+
+#[test]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
+fn load_is_served_again_after_a_burst_or_a_stall_with_more_seeds() {
+    expect_recovery(4..40);
 }
 
 #[test]
@@ -104,6 +115,11 @@ fn expect_no_breach(store: StoreKind, seeds: Range<u64>) {
         bodies += report.bodies;
     }
     assert!(bodies > 5 * runs, "only {bodies} bodies ran");
+}
+
+fn expect_recovery(seeds: Range<u64>) {
+    let failures: Vec<_> = seeds.filter_map(|seed| check_recovery(seed).err()).collect();
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
 fn expect_short_delays(seeds: Range<u64>) {

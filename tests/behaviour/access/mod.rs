@@ -8,7 +8,7 @@ mod names;
 #[cfg(all(feature = "mysql", feature = "postgres"))]
 mod providers;
 mod redis_client;
-mod renewal_connection;
+pub(crate) mod renewal_connection;
 mod restricted;
 mod secrets;
 mod shown;

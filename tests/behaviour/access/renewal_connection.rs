@@ -181,25 +181,30 @@ async fn lost_names_the_last_reason_why_a_renewal_failed() {
 }
 
 /// A store with a proxy in front of each of its servers.
-struct Scene {
+pub(crate) struct Scene {
     server: StoreServer,
-    proxies: Vec<Proxy>,
+    pub(crate) proxies: Vec<Proxy>,
 }
 
 impl Scene {
-    fn start(store: &str) -> Self {
+    pub(crate) fn start(store: &str) -> Self {
         let server = StoreServer::start(store).unwrap();
         let locks = patient(server.url_by(&server.addresses())).build().unwrap();
         runtime().block_on(locks.migrate()).unwrap();
         Self { proxies: server.addresses().into_iter().map(Proxy::blind).collect(), server }
     }
 
-    fn url(&self) -> String {
+    pub(crate) fn url(&self) -> String {
         self.server.url_by(&self.proxies.iter().map(Proxy::address).collect::<Vec<_>>())
     }
 
-    fn builder(&self) -> LockClientBuilder {
+    pub(crate) fn builder(&self) -> LockClientBuilder {
         patient(self.url())
+    }
+
+    /// A builder for a `LockClient` that bypasses the proxies.
+    pub(crate) fn direct(&self) -> LockClientBuilder {
+        patient(self.server.url_by(&self.server.addresses()))
     }
 }
 
@@ -233,6 +238,6 @@ fn take_no_more_clients(server: &RedisServer) {
     server.run::<()>(&["CONFIG", "SET", "maxclients", "1"]);
 }
 
-fn runtime() -> Runtime {
+pub(crate) fn runtime() -> Runtime {
     Builder::new_current_thread().enable_all().build().unwrap()
 }

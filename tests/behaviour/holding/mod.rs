@@ -1,5 +1,6 @@
 //! One hold, from its acquire to its release or its loss.
 
+mod abandoned;
 mod acquire;
 mod background;
 mod blocking_work;

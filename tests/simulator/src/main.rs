@@ -14,7 +14,9 @@ use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use simulator::{Liveness, Run, Scenario, StoreKind, explained_mutants, script_mutants};
+use simulator::{
+    Liveness, Run, Scenario, StoreKind, check_recovery, explained_mutants, script_mutants,
+};
 
 struct Arguments {
     stores: Vec<StoreKind>,
@@ -78,7 +80,9 @@ fn check_liveness(from: u64, seeds: u64) -> ExitCode {
     println!("from seed {from}");
     let mut failed = 0;
     for (count, seed) in (1..=seeds).zip(from..) {
-        if let Some(failure) = Liveness::check(seed).failure {
+        // A run of recovery makes far more calls than one of liveness.
+        let recovery = || seed.is_multiple_of(10).then(|| check_recovery(seed).err()).flatten();
+        if let Some(failure) = Liveness::check(seed).failure.or_else(recovery) {
             failed += 1;
             println!("{failure}");
         }

@@ -59,6 +59,7 @@ impl Connect for Mysql {
             min_hold: Ok(()),
             detach: Ok(()),
             admin: Ok(()),
+            answers_in_order: true,
             ..Capabilities::NONE
         }
     }

@@ -96,6 +96,7 @@ impl Backend for QuorumBackend {
                          together could exceed the limit or starve an exclusive waiter: use one \
                          server, Sentinel or a cluster"),
             batches_releases: true,
+            answers_in_order: true,
             min_hold: Ok(()),
             detach: Ok(()),
             admin: Err(

@@ -40,6 +40,7 @@ impl LockFormat {
                      LockFormat::Redisson",
                 ),
                 admin: Ok(()),
+                answers_in_order: true,
                 ..Capabilities::NONE
             },
         }

@@ -10,11 +10,14 @@
 //! Processes take turns at a contended key in no fixed order, so a prediction that always holds would be
 //! too generous to notice a fault. For such a key, [`failed_waiter`] measures instead how long the lock
 //! stays unused while somebody waits.
+//!
+//! [`recovery`] overloads the store for a moment, and checks that the earlier load is served again.
 
 mod clients;
 pub(crate) mod failed_waiter;
 mod ideal;
 mod network;
+pub(crate) mod recovery;
 mod workload;
 
 use self::workload::Workload;

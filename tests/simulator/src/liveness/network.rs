@@ -4,6 +4,7 @@
 
 use std::cell::RefCell;
 use std::io;
+use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::task::Waker;
 use std::time::Duration;
@@ -22,6 +23,8 @@ pub(super) struct Network {
     pub(super) limit: Option<u32>,
     /// How long each write takes. The writes of one connection take turns.
     pub(super) commit_ms: u64,
+    /// Whether the connections take turns too, and so share the store's capacity.
+    is_shared: bool,
     one_way_ms: u64,
     event: Event,
 }
@@ -49,11 +52,16 @@ pub(super) struct Surroundings {
     network: Network,
     clock: Clock,
     rng: RefCell<Rng>,
+    turns: Turns,
 }
+
+/// Held during each write, if the connections share the store. It serves them in order of arrival.
+type Turns = Option<Arc<tokio::sync::Mutex<()>>>;
 
 struct Connection {
     requests: Lane,
     replies: Lane,
+    heard_at: Arc<Mutex<Instant>>,
     kept: Mutex<Vec<Arc<dyn Send + Sync>>>,
 }
 
@@ -86,7 +94,19 @@ impl Network {
             1 => Event::LatencyChanges { at_ms, one_way_ms: pick(rng, &[1, 20, 75, 150]) },
             _ => Event::Stall { from_ms: at_ms, until_ms: at_ms + rng.u64(100..900) },
         };
-        Self { limit, commit_ms, one_way_ms: pick(rng, &[0, 1, 1, 1, 5, 20, 75]), event }
+        let one_way_ms = pick(rng, &[0, 1, 1, 1, 5, 20, 75]);
+        Self { limit, commit_ms, is_shared: false, one_way_ms, event }
+    }
+
+    /// A nearby store whose capacity all connections share, and which stalls during `stall_ms`.
+    pub(super) fn draw_shared(rng: &mut Rng, stall_ms: Range<u64>) -> Self {
+        Self {
+            limit: pick(rng, &[None, None, Some(POSTGRES_SLOTS), Some(MYSQL_SLOTS)]),
+            commit_ms: pick(rng, &[10, 20, 25]),
+            is_shared: true,
+            one_way_ms: 1,
+            event: Event::Stall { from_ms: stall_ms.start, until_ms: stall_ms.end },
+        }
     }
 
     /// When a message arrives that is sent at `sent_ms`.
@@ -137,7 +157,8 @@ pub(super) fn pick<T: Copy>(rng: &mut Rng, among: &[T]) -> T {
 
 impl Surroundings {
     pub(super) fn new(network: Network, clock: Clock) -> Self {
-        Self { network, clock, rng: RefCell::new(Rng::with_seed(0)) }
+        let turns = network.is_shared.then(Arc::default);
+        Self { network, clock, rng: RefCell::new(Rng::with_seed(0)), turns }
     }
 }
 
@@ -168,8 +189,12 @@ impl World for Surroundings {
     }
 
     fn open_line(&self, _closed: Action) -> BoxFuture<'static, io::Result<Arc<dyn Line>>> {
-        let lane = || Lane::new(self.network, self.clock);
-        let connection = Connection { requests: lane(), replies: lane(), kept: Mutex::default() };
+        let connection = Connection {
+            requests: Lane::new(self.network, self.clock, self.turns.clone()),
+            replies: Lane::new(self.network, self.clock, None),
+            heard_at: Arc::new(Mutex::new(Instant::now())),
+            kept: Mutex::default(),
+        };
         Box::pin(async { Ok(Arc::new(connection) as _) })
     }
 }
@@ -180,7 +205,7 @@ impl Line for Connection {
     }
 
     fn silent_for(&self) -> Duration {
-        Duration::ZERO
+        self.heard_at.lock().expect("no thread panics").elapsed()
     }
 
     fn retire(&self) {}
@@ -197,10 +222,15 @@ impl Line for Connection {
     ) -> BoxFuture<'static, io::Result<()>> {
         let (replies, (reply, replied)) = (self.replies.clone(), oneshot::channel());
         let work_ms = if name == "inspect" { 0 } else { replies.network.commit_ms };
+        let heard_at = Arc::clone(&self.heard_at);
+        let hear = move || {
+            *heard_at.lock().expect("no thread panics") = Instant::now();
+            // The caller may have left.
+            let _ = reply.send(());
+        };
         let effect = move || {
             execute();
-            // The caller may have left.
-            replies.carry(0, Box::new(move || _ = reply.send(())));
+            replies.carry(0, Box::new(hear));
         };
         self.requests.carry(work_ms, Box::new(effect));
         Box::pin(async { replied.await.map_err(io::Error::other) })
@@ -216,10 +246,15 @@ impl Line for Connection {
 }
 
 impl Lane {
-    fn new(network: Network, clock: Clock) -> Self {
+    fn new(network: Network, clock: Clock, turns: Turns) -> Self {
         let (messages, mut in_transit) = mpsc::unbounded_channel();
         tokio::spawn(async move {
             while let Some(Message { arrival_ms, work_ms, effect }) = in_transit.recv().await {
+                let mut _turn = None;
+                if let Some(turns) = &turns {
+                    clock.until(arrival_ms).await;
+                    _turn = Some(turns.lock().await);
+                }
                 clock.until(arrival_ms.max(clock.now_ms()) + work_ms).await;
                 effect();
             }
