@@ -21,6 +21,8 @@ mod replicas;
 mod sentinel;
 mod sentinel_epochs;
 mod server;
+#[cfg(all(feature = "mysql", feature = "postgres"))]
+mod slow_commits;
 mod subscriber;
 mod wire;
 mod write_pause;

@@ -26,11 +26,12 @@ fn expired_hold_whose_guard_is_kept_refuses_no_try_lock() {
 fn renewal_that_overtakes_a_slow_one_counts_from_its_send() {
     play(async |network| {
         let client = network.builder().response_timeout(LEASE).connect().await.unwrap();
-        let earlier = client.lock(LockKey::literal("earlier")).acquire().await.unwrap();
+        let earlier =
+            client.lock(LockKey::literal("earlier")).lease(2 * LEASE).acquire().await.unwrap();
         // Far enough apart that the two holds are not renewed together.
-        sleep(seconds(3)).await;
+        sleep(seconds(31)).await;
         let guard = client.lock(key()).acquire().await.unwrap();
-        for delay in [12, 30, 2] {
+        for delay in [20, 30, 2] {
             network.next("renew", Fault::SlowReply(seconds(delay)));
         }
 

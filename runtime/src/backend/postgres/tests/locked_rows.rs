@@ -5,6 +5,8 @@ use futures_util::future::join_all;
 use super::*;
 use crate::backend::contract::{LEASE, eventually, hold, lock};
 use crate::backend::{Acquired, Lock, Renewal, Renewed, StoreErrorKind};
+use crate::options::LockKind;
+use crate::util::instance::Instance;
 
 /// Locks the rows that meet `condition`, for as long as the session lives.
 async fn lock_rows(database: &Database, condition: &str) -> tokio_postgres::Client {
@@ -41,6 +43,40 @@ async fn renewals_of_other_rows_succeed_beside_many_locked_ones() {
 
         other.batch_execute("COMMIT").await.unwrap();
         assert_eq!(channel.renew(&batch).await.unwrap(), [Renewed::Renewed; 100]);
+    }
+}
+
+/// The rows may be locked by an earlier attempt of the same renewals, whose commit is slow. With a
+/// commit for each lock, a disk that slow would need longer than their lease.
+#[tokio::test]
+async fn renewals_share_a_commit_beside_locked_rows_and_afterwards() {
+    for (database, kind) in [
+        (Database::new(), LockKind::Exclusive),
+        (Database::new(), LockKind::Shared),
+        (Database::pooled(), LockKind::Exclusive),
+    ] {
+        let channel = database.backend().open().await.unwrap();
+        let owner = Instance::named("ours").new_owner_of(kind.limit());
+        let locks = (10..30).map(|at| Lock { kind, ..lock(&format!("k{at}"), &owner) });
+        let batch: Vec<_> = locks.map(|lock| Renewal::new(lock, 2 * LEASE)).collect();
+        for renewal in &batch {
+            hold(&*channel, &renewal.lock).await;
+        }
+        let commits = |condition: &str| {
+            let writers =
+                format!("SELECT DISTINCT xmin::text FROM distlock.locks WHERE {condition}");
+            query(&database.url, &writers).len()
+        };
+        let other = lock_rows(&database, "key < 'k20'").await;
+
+        let answers = channel.renew(&batch).await.unwrap();
+
+        assert_eq!(answers, [[Renewed::Unanswered; 10], [Renewed::Renewed; 10]].concat());
+        assert_eq!(commits("key >= 'k20'"), 1, "{kind:?}");
+
+        other.batch_execute("COMMIT").await.unwrap();
+        assert_eq!(channel.renew(&batch[..10]).await.unwrap(), [Renewed::Renewed; 10]);
+        assert_eq!(commits("key < 'k20'"), 1, "{kind:?}");
     }
 }
 

@@ -1,0 +1,181 @@
+//! Locks on a SQL database keep their leases while commits are slow, or rows are locked.
+//!
+//! These tests use the default timeouts, with margins that a busy machine would use up. So they run only
+//! by name: `./tests/run --all --test behaviour -- --ignored slow_commits`.
+
+use std::any::Any;
+use std::time::Duration;
+
+use distlock::settings::LockOptions;
+use distlock::{LockClient, LockGuard};
+use mysql_async::prelude::Queryable;
+use testkit::{MariadbServer, PostgresServer, mysql_query, patient};
+use tokio::time::sleep;
+use tokio_postgres::NoTls;
+
+use crate::common::{LockText, ms};
+
+macro_rules! on_each_database {
+    ($($name:ident: $database:expr, $options:expr;)*) => {$(
+        mod $name {
+            use super::*;
+
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            #[ignore = "needs an idle machine"]
+            async fn no_lock_is_lost_while_commits_take_600_ms() {
+                keeps_locks($database, $options, 600, 0).await;
+            }
+
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            #[ignore = "needs an idle machine"]
+            async fn no_lock_is_lost_after_a_stall_of_a_slow_disk() {
+                tokio::join!(
+                    keeps_locks($database, $options, 200, 2_500),
+                    keeps_locks($database, $options, 400, 2_500),
+                );
+            }
+
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            #[ignore = "needs an idle machine"]
+            async fn locked_rows_harm_only_their_own_holds() {
+                loses_only_locked_rows($database, $options, 1).await;
+                loses_only_locked_rows($database, $options, 40).await;
+            }
+        }
+    )*};
+}
+
+on_each_database! {
+    postgres: Database::postgres(), LockOptions::new();
+    postgres_with_read_locks: Database::postgres(), LockOptions::new().shared();
+    postgres_behind_pgbouncer: Database::pooled(), LockOptions::new();
+    mysql: Database::mysql(), LockOptions::new();
+}
+
+async fn keeps_locks(database: Database, options: LockOptions, commit_ms: u32, stall_ms: u32) {
+    let client = database.client().await;
+    let mut guards = Vec::new();
+    for number in 0..120 {
+        let request = client.on(&format!("k{number}")).options(options.clone());
+        guards.push(request.acquire().await.unwrap());
+        sleep(ms(23)).await;
+    }
+
+    database.slow_down(commit_ms).await;
+    sleep(ms(5_000)).await;
+    database.stall(stall_ms).await;
+    sleep(ms(25_000)).await;
+
+    assert_eq!(lost(&guards), [0; 0], "with commits of {commit_ms} ms");
+}
+
+/// Of 50 holds with mixed leases, somebody keeps the rows of the first `count` locked.
+async fn loses_only_locked_rows(database: Database, options: LockOptions, count: usize) {
+    let client = database.client().await;
+    let mut guards = Vec::new();
+    for (number, lease) in (10..60).zip([3, 1, 6].into_iter().cycle()) {
+        let request = client.on(&format!("k{number}")).options(options.clone());
+        guards.push(request.lease(Duration::from_secs(lease)).acquire().await.unwrap());
+    }
+    let row =
+        if database.is_mysql() { "distlock_locks WHERE name" } else { "distlock.locks WHERE key" };
+    let lock_row = |number| format!("; SELECT 1 FROM {row} = 'k{number}' FOR UPDATE");
+    let lock = "BEGIN".to_owned() + &(10..10 + count).map(lock_row).collect::<String>();
+
+    database.run_and_stay(&lock, ms(10_000)).await;
+
+    assert_eq!(lost(&guards), Vec::from_iter(0..count));
+}
+
+fn lost(guards: &[LockGuard]) -> Vec<usize> {
+    (0..guards.len()).filter(|at| guards[*at].is_lost()).collect()
+}
+
+struct Database {
+    _server: Box<dyn Any>,
+    direct_url: String,
+    /// The URL of the `LockClient`, which may lead to a pooler.
+    url: String,
+}
+
+impl Database {
+    fn postgres() -> Self {
+        let server = PostgresServer::start();
+        let url = server.url("postgres");
+        Self { _server: Box::new(server), direct_url: url.clone(), url }
+    }
+
+    fn pooled() -> Self {
+        let server = PostgresServer::start();
+        let (direct_url, url) = (server.url("postgres"), server.url_through_pooler("postgres", 20));
+        Self { _server: Box::new(server), direct_url, url }
+    }
+
+    fn mysql() -> Self {
+        let server = MariadbServer::start();
+        mysql_query(&server.url("mysql"), "CREATE DATABASE shop");
+        let url = server.url("shop");
+        Self { _server: Box::new(server), direct_url: url.clone(), url }
+    }
+
+    fn is_mysql(&self) -> bool {
+        self.url.starts_with("mysql")
+    }
+
+    async fn client(&self) -> LockClient {
+        patient(&self.direct_url).build().unwrap().migrate().await.unwrap();
+        LockClient::builder().url(&self.url).connect().await.unwrap()
+    }
+
+    /// Makes each transaction that renews a lock sleep once, while it has rows locked.
+    async fn slow_down(&self, commit_ms: u32) {
+        let seconds = f64::from(commit_ms) / 1e3;
+        let statements = match self.is_mysql() {
+            // Inside a trigger, `NOW` is the time at which the statement began.
+            true => format!(
+                "CREATE TABLE stalls (ends DATETIME(6)) ENGINE = MEMORY; \
+                 CREATE TRIGGER slow AFTER UPDATE ON distlock_locks FOR EACH ROW \
+                 IF NOT @slept <=> NOW(6) THEN SET @slept = NOW(6); \
+                 SET @left = (SELECT TIMESTAMPDIFF(MICROSECOND, UTC_TIMESTAMP(6), MAX(ends)) FROM stalls); \
+                 DO SLEEP(GREATEST({seconds}, IFNULL(@left / 1e6, 0))); END IF"
+            ),
+            false => format!(
+                "CREATE TABLE public.stalls (ends timestamptz); \
+                 CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN \
+                 IF current_setting('slow.slept', true) IS DISTINCT FROM 'yes' THEN \
+                 PERFORM set_config('slow.slept', 'yes', true); \
+                 PERFORM pg_sleep(greatest({seconds}, extract(epoch FROM max(ends) - clock_timestamp()))) \
+                 FROM public.stalls; END IF; RETURN NULL; END $$; \
+                 CREATE CONSTRAINT TRIGGER slow AFTER UPDATE ON distlock.locks \
+                 DEFERRABLE INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION slow()"
+            ),
+        };
+        self.run_and_stay(&statements, Duration::ZERO).await;
+    }
+
+    /// From now on, no commit ends for this long.
+    async fn stall(&self, stall_ms: u32) {
+        let ends = match self.is_mysql() {
+            true => {
+                format!("UTC_TIMESTAMP(6) + INTERVAL {stall_ms}000 MICROSECOND")
+            }
+            false => format!("now() + interval '{stall_ms} ms'"),
+        };
+        self.run_and_stay(&format!("INSERT INTO stalls VALUES ({ends})"), Duration::ZERO).await;
+    }
+
+    /// Runs `statements` in a new session, which ends after `time`.
+    async fn run_and_stay(&self, statements: &str, time: Duration) {
+        let url = &self.direct_url;
+        if self.is_mysql() {
+            let mut session = mysql_async::Conn::from_url(url).await.unwrap();
+            session.query_drop(statements).await.unwrap();
+            sleep(time).await;
+        } else {
+            let (session, connection) = tokio_postgres::connect(url, NoTls).await.unwrap();
+            tokio::spawn(connection);
+            session.batch_execute(statements).await.unwrap();
+            sleep(time).await;
+        }
+    }
+}
