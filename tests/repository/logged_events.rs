@@ -110,5 +110,6 @@ const LISTED: &[(&str, &str)] = &[
     ("ticks_missed", "skipped ticks"),
     ("unannounced", "waiters must poll"),
     ("unmatched_request_handled", "matched no route"),
+    ("unreadable_response_timeout", "URL parameters are ignored"),
     ("unreadable_timeout", "URL parameters are ignored"),
 ];

@@ -130,3 +130,47 @@ fn stores_that_refuse_unused_parameters_say_what_is_wrong_with_connect_timeout()
         assert!(error.contains(NO_DURATION) && !error.contains("5S"), "{error}");
     }
 }
+
+const NEEDS_A_UNIT: &str = "response_timeout is not a duration with a unit";
+
+/// In the URLs of other programs, a bare number may mean milliseconds.
+#[test]
+fn response_timeout_without_a_unit_is_a_warning_that_asks_for_one() {
+    if ran_in_own_process() {
+        return;
+    }
+    logged::listen();
+    for url in [
+        "redis://db/?response_timeout=3000",
+        "redis://db/?password=PW&response_timeout=0s",
+        "redlock://a,b,c/?response_timeout=3;password=PW",
+    ] {
+        let told = logged_for(url);
+        assert!(matches!(&told[..], [line] if line.starts_with("WARN")), "{url}: {told:?}");
+        assert!(told[0].contains(NEEDS_A_UNIT) && !told[0].contains("PW"), "{told:?}");
+    }
+}
+
+#[test]
+#[cfg_attr(not(feature = "full"), ignore = "needs every driver: --features full")]
+fn every_store_takes_a_response_timeout_only_with_a_unit() {
+    if ran_in_own_process() {
+        return;
+    }
+    logged::listen();
+    let warning =
+        ["redis-cluster://h/", "redis-sentinel://h/main", "postgres://h/db", "mysql://h/db"];
+    let refusing = ["etcd://h/locks", "zookeeper://h/locks"];
+    for start in warning.iter().chain(&refusing) {
+        assert_eq!(logged_for(&format!("{start}?response_timeout=3s")), [""; 0], "{start}");
+    }
+    for start in warning {
+        let told = logged_for(&format!("{start}?response_timeout=3"));
+        assert!(matches!(&told[..], [line] if line.contains(NEEDS_A_UNIT)), "{start}: {told:?}");
+    }
+    for start in refusing {
+        let builder = LockClient::builder().url(format!("{start}?response_timeout=3"));
+        let error = builder.build().unwrap_err().to_string();
+        assert!(error.contains(NEEDS_A_UNIT), "{error}");
+    }
+}

@@ -6,7 +6,7 @@ use crate::backend::memory::MemoryStore;
 #[cfg(feature = "redis")]
 use crate::backend::redis::LockFormat;
 use crate::backend::toolkit::settings::ConnectionSettings;
-use crate::backend::toolkit::url::StoreUrl;
+use crate::backend::toolkit::url::{RESPONSE_TIMEOUT, StoreUrl};
 use crate::util::shown::is_invisible;
 
 pub(super) enum Store {
@@ -29,6 +29,15 @@ impl Store {
                 format!("redis://{}/{}", info.addr(), info.redis_settings().db())
             }
             Self::Url(url) => StoreUrl::parse(url).map(|url| url.to_string()).unwrap_or_default(),
+        }
+    }
+
+    /// The `response_timeout` in its URL. A quorum has one for all nodes, so the longest counts.
+    pub(super) fn response_timeout(&self) -> Option<Duration> {
+        match self {
+            Self::Quorum(nodes) => nodes.iter().filter_map(Self::response_timeout).max(),
+            Self::Url(url) => response_timeout_in(&StoreUrl::parse(url)?),
+            _ => None,
         }
     }
 
@@ -72,6 +81,13 @@ impl Store {
         let Self::Url(url) = self else { return String::new() };
         StoreUrl::parse(url).map(|url| url.scheme().to_owned()).unwrap_or_default()
     }
+}
+
+/// The value of the parameter, if it has a unit. In the URLs of other programs, a bare number may mean
+/// milliseconds.
+pub(super) fn response_timeout_in(url: &StoreUrl) -> Option<Duration> {
+    let (_, text) = url.untaken().filter(|(name, _)| *name == RESPONSE_TIMEOUT).last()?;
+    distlock_template::duration(text).ok().filter(|timeout| !timeout.is_zero())
 }
 
 /// Whether `scheme` is that of one Redis or Valkey server, of sentinels or of a cluster.

@@ -232,8 +232,8 @@ impl StoreUrl {
     }
 
     fn name_of<'a>(&self, parameter: &'a Parameter) -> &'a str {
-        if parameter.name == CONNECT_TIMEOUT {
-            CONNECT_TIMEOUT
+        if [CONNECT_TIMEOUT, RESPONSE_TIMEOUT].contains(&&*parameter.name) {
+            &parameter.name
         } else if self.is_doubtful || parameter.follows_secret {
             HIDDEN
         } else if parameter.has_safe_name() {
@@ -427,8 +427,9 @@ fn decode(text: &str, what: &str) -> Result<String, String> {
     decoded.map(Into::into).map_err(|_| format!("{what} is not valid UTF-8"))
 }
 
-/// The parameter that every store takes, unless its value is no duration.
+/// The parameters that every store takes, unless their value is no duration.
 pub(crate) const CONNECT_TIMEOUT: &str = "connect_timeout";
+pub(crate) const RESPONSE_TIMEOUT: &str = "response_timeout";
 
 const HIDDEN: &str = "***";
 

@@ -22,6 +22,14 @@ pub(crate) fn unreadable_timeout(address: &str) -> &'static str {
 }
 
 /// Like [`unreadable_timeout`].
+pub(crate) fn unreadable_response_timeout(address: &str) -> &'static str {
+    const TEXT: &str = "in the store's URL, response_timeout is not a duration with a unit, so it is \
+        ignored: write a number above zero and a unit in lower case, such as 3s";
+    event!(WARN, "{TEXT}", "distlock.address" = address);
+    TEXT
+}
+
+/// Like [`unreadable_timeout`].
 pub(crate) fn odd_path(address: &str) -> &'static str {
     const TEXT: &str = "the path in the store's URL has invisible characters, white space at its end, \
         or a # comment, so its locks do not exclude those of instances that have the path without \

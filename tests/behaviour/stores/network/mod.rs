@@ -9,6 +9,7 @@ mod refusals;
 mod releases;
 mod renewals;
 mod replies;
+mod slow_replies;
 
 use std::time::Duration;
 
