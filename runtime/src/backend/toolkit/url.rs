@@ -427,7 +427,7 @@ fn decode(text: &str, what: &str) -> Result<String, String> {
     decoded.map(Into::into).map_err(|_| format!("{what} is not valid UTF-8"))
 }
 
-/// The parameters that every store takes, unless their value is no duration.
+/// Parameters that every store accepts if their value is a duration.
 pub(crate) const CONNECT_TIMEOUT: &str = "connect_timeout";
 pub(crate) const RESPONSE_TIMEOUT: &str = "response_timeout";
 

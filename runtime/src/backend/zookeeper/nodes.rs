@@ -50,8 +50,8 @@ impl Nodes {
         if let Some(former) = self.get_mut(lock) {
             return Some(std::mem::replace(former, node));
         }
-        // Each creation is recorded first, so an unknown owner that is released has no node in this
-        // session. An outage leaves many such releases, which must not use up the room.
+        // We record each node before creating it, so an unrecorded owner has none in this session. An
+        // outage leaves many releases of such owners, which must not count against the limit on nodes.
         let bytes = if node.state == NodeState::Removing { 0 } else { self.bytes_of(lock) };
         self.bytes += bytes;
         self.by_lock.insert(lock.clone(), (node, bytes));
