@@ -46,7 +46,26 @@ async fn renewals_of_different_leases_share_a_commit() {
     }
 }
 
-/// A waiter's poll locks the row only briefly, and must not split the batch into a commit for each lock.
+#[tokio::test]
+async fn renewals_share_a_commit_beside_a_locked_row() {
+    let database = Database::new();
+    let channel = database.backend().open().await.unwrap();
+    let batch = ["a", "b", "c", "d"].map(|key| Renewal::new(lock(key, "ours"), 2 * LEASE));
+    for renewal in &batch {
+        hold(&*channel, &renewal.lock).await;
+    }
+    record_updates(&database);
+    let mut other = database.connect().await;
+    let lock_row = "START TRANSACTION; SELECT 1 FROM distlock_locks WHERE name = 'b' FOR UPDATE";
+    other.query_drop(lock_row).await.unwrap();
+
+    let answers = channel.renew(&batch).await.unwrap();
+
+    assert!(answers.iter().map(|it| it.is_renewed()).eq([true, false, true, true]), "{answers:?}");
+    assert_eq!(commits(&database), 1);
+}
+
+/// A waiter's poll locks the row only briefly, and must not fail the batch.
 #[tokio::test]
 async fn batch_waits_a_moment_for_a_locked_row() {
     let database = Database::new();
