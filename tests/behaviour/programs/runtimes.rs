@@ -19,7 +19,8 @@ use testkit::{
 use tokio::runtime::{Builder, Runtime};
 
 use crate::common::{
-    Inside, LONG, LockText, PAST_ONE_LEASE, RENEWED, SOON, StandsNow, WOKEN, literal, ms, unpolled,
+    Inside, LONG, LockText, PAST_ONE_LEASE, RENEWED, SOON, StandsNow, WOKEN, calls_wait, literal,
+    ms, unpolled,
 };
 
 on_every_store_without_a_runtime! {
@@ -118,8 +119,10 @@ fn waiter_of_a_runtime_that_stopped_is_skipped(store: &Store) {
     let guard = running.block_on(holder.on(&key).acquire()).unwrap();
     let mut waiter = pin!(client.on(&key).wait(LONG).acquire());
     stopped.block_on(async {
-        let polled = tokio::time::timeout(ms(300), waiter.as_mut()).await;
-        assert!(polled.is_err(), "it waits");
+        tokio::select! {
+            outcome = waiter.as_mut() => panic!("it did not wait: {outcome:?}"),
+            () = calls_wait(&client, &key, 1) => {}
+        }
     });
     // `waiter` is first in line, but is no longer polled.
     running.block_on(guard.release()).unwrap();
