@@ -48,9 +48,11 @@ impl Load {
     fn draw(rng: &mut Rng) -> Self {
         let (stall_ms, burst_ms) = pick(rng, &[(900, 0), (0, 4_000), (0, 8_000), (900, 4_000)]);
         let network = Network::draw_shared(rng, TROUBLE_AT_MS..TROUBLE_AT_MS + stall_ms);
+        // The manual promises no recovery if a connection waits over 100 ms for its turn.
+        let most_clients = if network.commit_ms > 10 { 1 } else { 3 };
         Self {
             network,
-            clients: pick(rng, &[1, 1, 3]),
+            clients: pick(rng, &[1, 1, most_clients]),
             busy_percent: pick(rng, &[50, 70, 80]),
             burst: burst_ms / (2 * network.commit_ms),
             wait_ms: pick(rng, &[500, 1_000, 3_000]),
