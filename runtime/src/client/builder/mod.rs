@@ -27,8 +27,10 @@ use crate::options::{LockOptions, OnLost, Release, Settings};
 use crate::protocol::contender::Pace;
 use crate::protocol::offer::HandOff;
 use crate::state::{ClientState, Tuning};
-use crate::util::instance::{Instance, is_name};
+use crate::util::instance::Instance;
 use crate::util::shown::is_invisible;
+
+mod check;
 
 /// Builds a [`LockClient`]. Setters never fail; [`build`](Self::build) and
 /// [`connect`](Self::connect) validate the settings.
@@ -628,53 +630,6 @@ impl LockClientBuilder {
         let client = self.build()?;
         connect(&client.0.state, wait).await?;
         Ok(client)
-    }
-
-    fn check(&self) -> Result<Settings, LockError> {
-        let defaults = self.defaults.resolve()?;
-        let (least, most) = (Duration::from_millis(50), Duration::from_secs(10));
-        let given = self.tuning.claim;
-        if given < least || given > most {
-            return Err(LockError::config(format!(
-                "claim_lease is {given:?}: use {least:?} to {most:?}"
-            )));
-        }
-        let ConnectionSettings { connect_timeout, response_timeout, .. } =
-            self.store_settings.connection;
-        for (name, value) in
-            [("connect_timeout", connect_timeout), ("response_timeout", response_timeout)]
-        {
-            if value.is_zero() {
-                return Err(LockError::config(format!(
-                    "{name} is zero, so every request would time out: set a longer time, or leave \
-                     it out"
-                )));
-            }
-        }
-        for (name, value) in [("namespace", &self.namespace), ("instance", &self.instance)] {
-            if value.as_ref().is_some_and(|value| value.trim().is_empty()) {
-                return Err(LockError::config(format!(
-                    "{name} is empty: name it, or leave it out"
-                )));
-            }
-        }
-        if let Some(given) = &self.instance
-            && !is_name(given)
-        {
-            return Err(LockError::config(format!(
-                "instance is {given:?}, which is reserved for read locks and semaphores in Redis: \
-                 use another name"
-            )));
-        }
-        // Clients exchange owner strings in line-based messages.
-        if let Some(given) = &self.instance
-            && given.chars().any(char::is_control)
-        {
-            return Err(LockError::config(format!(
-                "instance is {given:?}: use a name without control characters, such as line breaks"
-            )));
-        }
-        Ok(defaults)
     }
 }
 
