@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use distlock::settings::LockOptions;
 use distlock::{LockClient, LockGuard};
+use futures_util::future::join_all;
 use mysql_async::prelude::Queryable;
 use testkit::{MariadbServer, PostgresServer, mysql_query, patient};
 use tokio::time::sleep;
@@ -41,6 +42,12 @@ macro_rules! on_each_database {
                 loses_only_locked_rows($database, $options, 1).await;
                 loses_only_locked_rows($database, $options, 40).await;
             }
+
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            #[ignore = "needs an idle machine"]
+            async fn rows_that_are_locked_on_and_off_harm_only_their_own_holds() {
+                loses_only_busy_rows($database, $options).await;
+            }
         }
     )*};
 }
@@ -69,22 +76,48 @@ async fn keeps_locks(database: Database, options: LockOptions, commit_ms: u32, s
     assert_eq!(lost(&guards), [0; 0], "with commits of {commit_ms} ms");
 }
 
-/// Of 50 holds with mixed leases, somebody keeps the rows of the first `count` locked.
+/// Of 50 holds, somebody keeps the rows of the first `count` locked.
 async fn loses_only_locked_rows(database: Database, options: LockOptions, count: usize) {
-    let client = database.client().await;
-    let mut guards = Vec::new();
-    for (number, lease) in (10..60).zip([3, 1, 6].into_iter().cycle()) {
-        let request = client.on(&format!("k{number}")).options(options.clone());
-        guards.push(request.lease(Duration::from_secs(lease)).acquire().await.unwrap());
-    }
-    let row =
-        if database.is_mysql() { "distlock_locks WHERE name" } else { "distlock.locks WHERE key" };
-    let lock_row = |number| format!("; SELECT 1 FROM {row} = 'k{number}' FOR UPDATE");
-    let lock = "BEGIN".to_owned() + &(10..10 + count).map(lock_row).collect::<String>();
+    let guards = fifty_holds(&database, options, [3, 1, 6]).await;
+    let lock_rows: String = (0..count).map(|at| database.lock_row(at)).collect();
 
-    database.run_and_stay(&lock, ms(10_000)).await;
+    database.run_and_stay(&format!("BEGIN; {lock_rows}"), ms(10_000)).await;
 
     assert_eq!(lost(&guards), Vec::from_iter(0..count));
+}
+
+/// Of 50 holds, somebody locks and frees the rows of the first few, each in its own rhythm. So a row
+/// that a renewal finds free may be locked a moment later. A batch can wait for several of these rows in
+/// turn, which a lease of one second does not survive.
+async fn loses_only_busy_rows(database: Database, options: LockOptions) {
+    let guards = fifty_holds(&database, options, [6, 3, 10]).await;
+    let rhythms = [(20, 0), (20, 20), (150, 0), (150, 2), (150, 10), (400, 0), (400, 5), (400, 50)];
+
+    let sessions = rhythms.iter().enumerate().map(async |(at, &(locked_ms, free_ms))| {
+        let (lock_row, locked, free) =
+            (database.lock_row(at), database.sleep(locked_ms), database.sleep(free_ms));
+        let cycle = format!("BEGIN; {lock_row}{locked}COMMIT; {free}");
+        let cycles = 20_000 / (locked_ms + free_ms);
+        database.run_and_stay(&cycle.repeat(cycles as usize), Duration::ZERO).await;
+    });
+    join_all(sessions).await;
+
+    assert_eq!(lost(&guards[rhythms.len()..]), [0; 0]);
+}
+
+/// The holds take turns with these `leases`, in seconds.
+async fn fifty_holds(
+    database: &Database,
+    options: LockOptions,
+    leases: [u64; 3],
+) -> Vec<LockGuard> {
+    let client = database.client().await;
+    let mut guards = Vec::new();
+    for (at, lease) in (0..50).zip(leases.into_iter().cycle()) {
+        let request = client.on(&format!("k{at:02}")).options(options.clone());
+        guards.push(request.lease(Duration::from_secs(lease)).acquire().await.unwrap());
+    }
+    guards
 }
 
 fn lost(guards: &[LockGuard]) -> Vec<usize> {
@@ -125,6 +158,19 @@ impl Database {
     async fn client(&self) -> LockClient {
         patient(&self.direct_url).build().unwrap().migrate().await.unwrap();
         LockClient::builder().url(&self.url).connect().await.unwrap()
+    }
+
+    /// A statement that locks the row of one of the [`fifty_holds`].
+    fn lock_row(&self, at: usize) -> String {
+        let row =
+            if self.is_mysql() { "distlock_locks WHERE name" } else { "distlock.locks WHERE key" };
+        format!("SELECT 1 FROM {row} = 'k{at:02}' FOR UPDATE; ")
+    }
+
+    /// A statement that sleeps in the server.
+    fn sleep(&self, millis: u32) -> String {
+        let function = if self.is_mysql() { "SLEEP" } else { "pg_sleep" };
+        format!("SELECT {function}({}); ", f64::from(millis) / 1e3)
     }
 
     /// Makes each transaction that renews a lock sleep once, while it has rows locked.
