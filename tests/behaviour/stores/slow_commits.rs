@@ -105,7 +105,7 @@ async fn loses_only_busy_rows(database: Database, options: LockOptions) {
     assert_eq!(lost(&guards[rhythms.len()..]), [0; 0]);
 }
 
-/// The holds take turns with these `leases`, in seconds.
+/// Hold `i` gets a lease of `leases[i % 3]` seconds.
 async fn fifty_holds(
     database: &Database,
     options: LockOptions,
