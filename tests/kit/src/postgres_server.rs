@@ -39,6 +39,12 @@ impl PostgresServer {
         Arc::clone(&SHARED)
     }
 
+    /// The path of `pg_dump` in the servers' version. The one in the PATH may be older, and would then
+    /// refuse to dump them.
+    pub fn pg_dump() -> PathBuf {
+        server_program("pg_dump")
+    }
+
     /// Starts a server on a Unix socket only, so it cannot collide with another test's port.
     pub fn start() -> Self {
         Self::start_with(&["listen_addresses="], &[])

@@ -149,9 +149,9 @@ fn set_up(database: &Database) {
 
 /// Dumps the database as `app`, with these `options`, and replaces it by that dump.
 fn dump_and_restore(database: &Database, options: &str) {
-    let file = database.server.folder().join("dump.sql");
+    let (pg_dump, file) = (PostgresServer::pg_dump(), database.server.folder().join("dump.sql"));
     for (user, command) in [
-        ("app", format!("pg_dump {options} shop -f '{}'", file.display())),
+        ("app", format!("'{}' {options} shop -f '{}'", pg_dump.display(), file.display())),
         ("postgres", "dropdb --force shop && createdb shop".to_owned()),
         ("postgres", format!("psql -v ON_ERROR_STOP=1 shop -f '{}'", file.display())),
     ] {
