@@ -117,8 +117,11 @@ async fn a_late_restore_is_deleted_after_the_release() {
 
     sleep(ms(199)).await;
     assert_eq!(owners(&nodes, "k"), of("", &[false; 3]));
+    // Deletes are retried after random pauses, so one could remove the value before the test sees it.
+    nodes[2].all(Fate::LOST);
     sleep(ms(2)).await;
     assert_eq!(owners(&nodes, "k"), of("a", &[false, false, true]), "the restore came late");
+    nodes[2].all(Fate::PROMPT);
     sleep(ms(2_000)).await;
     assert_eq!(owners(&nodes, "k"), of("", &[false; 3]));
     sleep(2 * LEASE).await;
