@@ -120,6 +120,25 @@ async fn missing_permission_is_named_before_any_locked_function_runs() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn missing_keys_of_distlock_are_named_on_a_cluster() {
+    let cluster = tokio::task::block_in_place(Cluster::start);
+    let grant = |permissions: &[&str]| {
+        for node in cluster.primaries() {
+            node.run::<()>(&[&["ACL", "SETUSER", "shop"], permissions].concat());
+        }
+    };
+    grant(&["on", ">sesame", "~shop:*", "&*", "+@all"]);
+    let url = cluster.url().replace("://", "://shop:sesame@");
+
+    let error = LockClient::connect(&url).await.unwrap_err();
+
+    assert!(error.to_string().contains("~distlock:*"), "{error}");
+    grant(&["~distlock:*"]);
+    let locks = patient(url).connect().await.unwrap();
+    assert!(locks.on("shop:stock").try_acquire().await.unwrap().is_some());
+}
+
 /// Some providers refuse scripts that use keys without declaring them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn locks_of_several_slots_are_renewed_where_scripts_must_declare_their_keys() {
