@@ -1,7 +1,7 @@
 //! The requests that are batched with concurrent ones.
 //!
-//! A batch does not follow redirects. If a node of a cluster did not execute a request, for example
-//! because its slot has moved, the reply is `None`, and the router sends it again by itself.
+//! A batch follows no redirect, and resends no acquire. If a request was not executed, for example because
+//! its slot has moved or its script is missing, the reply is `None`, and its caller sends it again.
 
 use std::fmt;
 use std::sync::Arc;

@@ -1,0 +1,83 @@
+//! Sends a request again in another form, if the server does not know its command or script.
+//!
+//! Other requests overtake the resend. The release of its owner cannot: the resend comes from the
+//! request's own future, and an owner is released only after that future has ended or was dropped.
+
+use std::pin::pin;
+
+use foldhash::HashMap;
+use redis::{Cmd, RedisError, RedisResult, Value};
+
+use super::state::RequestInFlight;
+use super::{Connection, Failure, SendMode};
+use crate::backend::StoreResult;
+use crate::backend::redis::command::error;
+use crate::backend::redis::command::request::Request;
+use crate::backend::redis::command::script::Script;
+use crate::backend::redis::server::{Fact, Trust};
+use crate::util::mutex::Mutex;
+
+/// For each script's hash, the number of the request that last carried its text.
+pub(super) type SentScripts = Mutex<HashMap<&'static str, u64>>;
+
+impl Connection {
+    /// Resends `request` if another form of it can avoid `error`. Otherwise fails with `error`.
+    pub(super) async fn fall_back<'a>(
+        &'a self,
+        request: &Request,
+        mode: SendMode,
+        mut error: RedisError,
+        mut pending: RequestInFlight<'a>,
+    ) -> Result<Value, Failure> {
+        let missing = request.called().filter(|_| error::is_unknown_script(&error));
+        if missing.is_some_and(|script| !self.claim_to_send(script, pending.sent.number)) {
+            match self.send_again(&request.command, mode, &mut pending).await? {
+                // The other call may have been cancelled, or a proxy may have chosen another server.
+                Err(again) => error = again,
+                reply => return self.finish(pending, reply),
+            }
+        }
+        let for_reader =
+            || request.for_reader(&error).filter(|_| self.server.has_read_only_scripts());
+        let Some(mut command) = request.fallback(&error).or_else(for_reader) else {
+            return self.finish(pending, Err(error));
+        };
+        if error::is_syntax_error(&error) {
+            self.server.note_trust(Trust::Script);
+        }
+        if let Some(script) = missing.filter(|_| self.server.is(Fact::LacksEval)) {
+            let loaded = self.send_again(&script.load(), SendMode::Plain, &mut pending).await?;
+            if loaded.is_err() {
+                return self.finish(pending, loaded);
+            }
+            command.clone_from(&request.command);
+        }
+        let reply = self.send_again(&command, mode, &mut pending).await?;
+        self.finish(pending, reply)
+    }
+
+    /// Sends `command` as a new request, which replaces `pending`. Under its old number it would count
+    /// as overtaken by the requests that are now ahead of it, and could time out behind them.
+    async fn send_again<'a>(
+        &'a self,
+        command: &Cmd,
+        mode: SendMode,
+        pending: &mut RequestInFlight<'a>,
+    ) -> StoreResult<RedisResult<Value>> {
+        pending.answered();
+        *pending = self.state.begin()?;
+        pending.wait(pin!(self.round_trip(command, mode))).await
+    }
+
+    /// Whether the call whose request number `failed` has missed `script` must send its text. It need
+    /// not if another call has sent the text after that request. So a burst sends the text once.
+    fn claim_to_send(&self, script: &'static Script, failed: u64) -> bool {
+        let (next, mut sent) = (self.state.in_flight.next_number(), self.sent_scripts.lock());
+        let carried_by = sent.entry(script.hash()).or_default();
+        let must_send = *carried_by <= failed;
+        if must_send {
+            *carried_by = next;
+        }
+        must_send
+    }
+}
