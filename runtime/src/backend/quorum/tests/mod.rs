@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::poll_immediate;
 use tokio::time::{Instant, sleep};
 
 use self::faulty::{Fate, Faulty, What};
@@ -110,6 +111,29 @@ async fn without_a_majority_the_store_is_unavailable_within_one_time_out() {
     assert_eq!(owners(&nodes, "k"), of("", &[false; 5]));
     sleep(LEASE).await;
     assert_eq!(owed(&quorum), 0);
+}
+
+/// The node answers the first deletes before the acquire arrives, as when it had to be sent again.
+#[tokio::test(start_paused = true)]
+async fn a_cancelled_acquire_that_arrives_after_its_release_is_deleted() {
+    // Before and after the node's timeout.
+    for late in [TIMEOUT / 2, 2 * TIMEOUT] {
+        let nodes = nodes::<3>();
+        let (quorum, ours) = (quorum(&nodes), lock("k", "a"));
+        let other = Contender::on(Arc::clone(&quorum) as Arc<dyn Backend>).await;
+        for node in &nodes {
+            node.fates(move |what| match what {
+                What::Take => Fate { to_node: Some(late), ..Fate::PROMPT },
+                _ => Fate::PROMPT,
+            });
+        }
+        assert!(poll_immediate(channel(&quorum).await.acquire(&ours, LEASE)).await.is_none());
+
+        assert_eq!(other.channel().release(&ours, CLAIM).await.unwrap(), Released::Gone);
+
+        sleep(LEASE / 2).await;
+        assert_eq!(owners(&nodes, "k"), of("", &[false; 3]), "{late:?}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
