@@ -8,7 +8,7 @@ use testkit::{
 };
 use tokio::task::block_in_place;
 
-use crate::common::{LONG, LockText};
+use crate::common::{LONG, LockText, ms};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
@@ -146,6 +146,26 @@ async fn primary_is_found_at_a_new_address_with_one_sentinel_up() {
 
     locks_on(&locks, &after).await;
     releases_succeed(&locks).await;
+}
+
+/// No failover has happened, and one sentinel has started without reaching the others.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stray_sentinel_is_outvoted_in_whichever_order_the_answers_arrive() {
+    let [primary, stray] = [(); 2].map(|()| RedisServer::start());
+    let sentinels = [&primary, &primary, &stray].map(|it| sentinel(it, 0));
+    let _holder = client(&primary.url()).on("stock").acquire().await.unwrap();
+
+    for order in [[0, 1, 2], [0, 2, 1], [2, 0, 1]] {
+        let links = links_to(&sentinels);
+        for (place, index) in (0..).zip(order) {
+            links[index].delay_next_reply("SENTINEL MASTER", ms(200) * place);
+        }
+        let locks = patient(url(&links)).connect_timeout(LONG).build().unwrap();
+
+        let second_holder = locks.on("stock").try_acquire().await.unwrap();
+
+        assert!(second_holder.is_none(), "the stray server has granted a held lock: {order:?}");
+    }
 }
 
 /// Starts sentinels that fail over only when they are ordered to, however busy the machine is.
