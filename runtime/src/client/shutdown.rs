@@ -1,15 +1,18 @@
 //! Shutting a client down.
 
 use std::collections::BTreeSet;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::time::error::Elapsed;
 use tokio::time::{Instant, timeout};
 
 use super::LockClient;
 use crate::error::{LockError, LockErrorKind};
 use crate::protocol::hold::Loss;
 use crate::state::{ClientState, LockTable};
+use crate::util::timeout::until_silent;
 
 impl LockClient {
     /// Shuts the client down gracefully. A service calls [`serve`](Self::serve) instead.
@@ -29,8 +32,17 @@ impl LockClient {
     /// other holders that cannot be cancelled.
     ///
     /// Until the deadline, it also waits for queued log events to reach your subscriber.
-    /// Calling it again is harmless. If an abandoned acquire may still reach the store, the client
-    /// keeps releasing that lock for one lease, as long as the process lives.
+    /// Calling it again is harmless.
+    ///
+    /// # Cancelled calls
+    ///
+    /// If you drop a call whose acquire is unanswered, that acquire may still take the lock. `shutdown`
+    /// waits for its release too, as far as the deadline allows, and the `LockClient` repeats that release
+    /// for one lease. But if the process exits, the key can stay until its lease ends, even after `Ok`:
+    ///
+    /// - if the call's connection has stalled for over a second, or beyond the deadline;
+    /// - on one node of a quorum, if that node has just lost its scripts, as by `SCRIPT FLUSH`. The other
+    ///   nodes still grant the lock.
     ///
     /// # Cancel safety
     ///
@@ -53,8 +65,7 @@ impl LockClient {
         // No other instance runs a tick that is claimed here. One that this leaves out is counted.
         let _ = timeout(deadline / 2, self.duties_reach(|it| it.ticks_without_lock == 0)).await;
         drop(closer);
-        let quiet = || state.wait_until(&state.closing, LockTable::is_quiet);
-        if timeout(deadline.saturating_sub(start.elapsed()), quiet()).await.is_ok() {
+        if await_releases(state, deadline.saturating_sub(start.elapsed())).await.is_ok() {
             // The queue is shared, and a client in paused time must not wait for another's events.
             #[cfg(any(feature = "metrics", feature = "tracing"))]
             if state.driver_home == crate::backend::DriverHome::OwnThread {
@@ -68,7 +79,7 @@ impl LockClient {
         for lock in state.update(LockTable::end_all_holds) {
             state.report_loss(&lock, Loss::ShutDown);
         }
-        let released = timeout(release_within, quiet()).await;
+        let released = await_releases(state, release_within).await;
         Report { cut_short, released: released.map_err(|_| not_released(&state.table())) }
     }
 
@@ -98,6 +109,32 @@ impl Drop for Closer<'_> {
         self.0.update(LockTable::shut_down);
         self.0.wake_driver.notify_waiters();
     }
+}
+
+/// Waits until no lock is held and the store has confirmed all releases.
+///
+/// The driver's repetition of a release can overtake a dropped acquire, and find no lock yet. The caller's
+/// own send follows that acquire, and an exit would discard it. So this waits for that send too, but
+/// never fails for it: the caller's runtime may no longer be polled, with the key free.
+async fn await_releases(state: &ClientState, limit: Duration) -> Result<(), Elapsed> {
+    let start = Instant::now();
+    timeout(limit, state.wait_until(&state.closing, LockTable::is_quiet)).await?;
+    let silent_for = || {
+        let sent: Vec<_> = state
+            .table()
+            .releases
+            .with_callers()
+            .map(|(channel, key)| (channel.clone(), Arc::clone(key)))
+            .collect();
+        let times =
+            sent.iter().filter_map(|(channel, key)| Some(channel.upgrade()?.silent_for(key)));
+        times.min().unwrap_or(Duration::MAX)
+    };
+    let is_answered = |table: &LockTable| table.releases.with_callers().next().is_none();
+    let answered = pin!(state.wait_until(&state.closing, is_answered));
+    let answered = until_silent(RELEASE_WITHIN, silent_for, answered);
+    let _ = timeout(limit.saturating_sub(start.elapsed()), answered).await;
+    Ok(())
 }
 
 /// Names the locks that are held. Not those of leaders, whose work may be an endless loop.

@@ -10,6 +10,7 @@ mod losses;
 mod network;
 mod releases;
 mod renewals;
+mod shutdown;
 mod sweep;
 mod takeovers;
 mod waking;
