@@ -30,8 +30,11 @@ pub trait World {
     /// Runs a task as if on a new thread.
     fn start_thread(&self, task: BoxFuture<'static, ()>);
 
-    /// Connects to Redis.
-    fn open_socket(&self) -> BoxFuture<'static, io::Result<Box<dyn AsyncStream + Send + Unpin>>>;
+    /// Connects to the Redis at `address`.
+    fn open_socket(
+        &self,
+        address: &str,
+    ) -> BoxFuture<'static, io::Result<Box<dyn AsyncStream + Send + Unpin>>>;
 
     /// Connects to a memory store. `closed` is called when the connection has ended.
     fn open_line(&self, closed: Action) -> BoxFuture<'static, io::Result<Arc<dyn Line>>>;

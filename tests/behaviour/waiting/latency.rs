@@ -67,7 +67,10 @@ impl World for Distance {
         tokio::spawn(task);
     }
 
-    fn open_socket(&self) -> BoxFuture<'static, io::Result<Box<dyn AsyncStream + Send + Unpin>>> {
+    fn open_socket(
+        &self,
+        _: &str,
+    ) -> BoxFuture<'static, io::Result<Box<dyn AsyncStream + Send + Unpin>>> {
         panic!("only the memory store runs in paused time")
     }
 

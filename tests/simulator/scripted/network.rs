@@ -270,7 +270,10 @@ impl World for Scripted {
         tokio::spawn(task);
     }
 
-    fn open_socket(&self) -> BoxFuture<'static, io::Result<Box<dyn AsyncStream + Send + Unpin>>> {
+    fn open_socket(
+        &self,
+        _: &str,
+    ) -> BoxFuture<'static, io::Result<Box<dyn AsyncStream + Send + Unpin>>> {
         unreachable!("these tests use the memory store")
     }
 

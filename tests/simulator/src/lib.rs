@@ -37,6 +37,7 @@ pub use self::judge::Rule;
 pub use self::liveness::Liveness;
 pub use self::liveness::fleet::{Fleet, Interruption};
 pub use self::liveness::recovery::check_recovery;
+pub use self::liveness::sale::{Call, Calls, Sale, SaleReport, Trouble};
 pub use self::liveness::shutdown::check_shutdown;
 pub use self::mutants::{Mutant, explained_mutants, script_mutants};
 pub use self::store::{Rewrite, StoreKind};

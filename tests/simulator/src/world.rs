@@ -223,7 +223,10 @@ impl World for Simulation {
         self.tasks.spawn(Some(Thread::driver(self.process())), task);
     }
 
-    fn open_socket(&self) -> BoxFuture<'static, io::Result<Box<dyn AsyncStream + Send + Unpin>>> {
+    fn open_socket(
+        &self,
+        _: &str,
+    ) -> BoxFuture<'static, io::Result<Box<dyn AsyncStream + Send + Unpin>>> {
         Box::pin(socket::open(self.process()))
     }
 

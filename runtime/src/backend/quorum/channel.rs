@@ -52,10 +52,8 @@ impl Channel for QuorumChannel {
         is_open
     }
 
-    /// The time in which a majority has replied.
     fn silent_for(&self, key: &str) -> Duration {
-        let mut times: Vec<_> = self.connections.iter().map(|it| it.silent_for(key)).collect();
-        *times.select_nth_unstable(self.quorum.majority() - 1).1
+        self.quorum.silent_for(&self.connections, key)
     }
 
     fn retire(&self, key: &str) {

@@ -92,8 +92,7 @@ impl NodeConnection {
         Ok(opened)
     }
 
-    /// Wraps `request` in the node's timeout. That holds for a slow node too, or the others would let
-    /// it fall ever further behind. But such a node is not down.
+    /// Wraps `request`, which goes to this node only, in the node's timeout.
     pub(super) fn with_timeout<T: 'static>(
         self: &Arc<Self>,
         key: &Arc<str>,

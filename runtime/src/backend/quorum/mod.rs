@@ -26,7 +26,8 @@
 //! * **There are fencing tokens** ([`token`]). Redlock has none.
 //! * **A hold begins only with at least half of its lease left**, as on every store with leases. Redlock
 //!   accepts any time that is left.
-//! * **A node's timeout derives from `response_timeout`.** Redlock chooses it by the lease.
+//! * **A node's timeout counts silence** ([`race`]), and derives from `response_timeout`. Redlock limits
+//!   the whole request, by a fraction of the lease.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -46,6 +47,7 @@ mod failures;
 mod inspect;
 mod node;
 mod owed_deletes;
+mod race;
 mod release;
 mod renew;
 mod request_guards;

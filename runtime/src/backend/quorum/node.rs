@@ -14,7 +14,7 @@ use crate::backend::{Backend, Channel, NodeChannel, StoreError, StoreResult};
 use crate::util::backoff::{self, Chance};
 use crate::util::clock::{Clock, Timestamp};
 use crate::util::mutex::Mutex;
-use crate::util::timeout::within;
+use crate::util::timeout::{MOST_TRIPS, until_silent, within};
 
 /// One node, shared by all channels of a client.
 pub(super) struct Node {
@@ -57,23 +57,27 @@ impl Node {
         self.timeout + OWN_TIMEOUT_FIRST
     }
 
-    /// The reply to `request`, or an error if there is none in time, on a connection that has then
-    /// been `silent_for` some time.
+    /// The reply to `request`, or an error once the node has been `silent_for` its timeout. While replies
+    /// arrive, giving up would only add retries and deletes to the backlog that delays the request.
     pub(super) async fn within<T>(
         &self,
         request: impl Future<Output = StoreResult<T>>,
-        silent_for: impl FnOnce() -> Duration,
+        silent_for: impl Fn() -> Duration,
     ) -> StoreResult<T> {
         if Handle::try_current().is_err() {
             // A guard may be dropped outside a runtime, where there are no timers. The request is
             // then polled once, which is enough for an in-process store to reply.
             return request.await;
         }
-        within(self.answers_within(), pin!(request)).await.unwrap_or_else(|| {
-            let text = format!("node {} did not answer within {:?}", self.index + 1, self.timeout);
-            let is_slow = silent_for() < self.timeout;
-            Err(if is_slow { StoreError::transient(text) } else { StoreError::unavailable(text) })
-        })
+        let late = |limit| format!("node {} did not answer within {limit:?}", self.index + 1);
+        let (request, longest) = (pin!(request), self.timeout.saturating_mul(MOST_TRIPS));
+        let reply = pin!(until_silent(self.answers_within(), silent_for, request));
+        match within(longest, reply).await {
+            Some(Some(reply)) => reply,
+            Some(None) => Err(StoreError::unavailable(late(self.timeout))),
+            // The node is overloaded, but not down.
+            None => Err(StoreError::transient(late(longest))),
+        }
     }
 
     /// The error for a request that is not sent because the node is down.
@@ -176,7 +180,7 @@ impl DeleteTask {
         let replies = match self.node.command_channel().await {
             Ok(channel) => {
                 let delete = |owed: &OwedDelete| {
-                    self.node.within(channel.free(&owed.ballot.lock), || Duration::MAX)
+                    self.node.within(channel.free(&owed.ballot.lock), || channel.silent_for(""))
                 };
                 join_all(self.taken.iter().map(delete)).await
             }

@@ -24,7 +24,7 @@ pub(super) fn release(
         let at_nodes = ballot.as_ref().map_or_else(|| lock.clone(), |ballot| ballot.lock.clone());
         let mut replies = Vec::with_capacity(connections.len());
         let mut failures = Failures::new(connections.len());
-        let mut requests = Requests::new();
+        let (mut requests, race) = (Requests::new(), quorum.race());
         // A node's channel moves from `sent_on` to `answered_by` when the node replies.
         let (mut sent_on, mut answered_by) = (Vec::new(), vec![None; connections.len()]);
         for (node, connection) in connections.iter().enumerate() {
@@ -32,7 +32,7 @@ pub(super) fn release(
             let deletes = [&ballot, &places].map(|ballot| ballot.as_ref().map(begin));
             let channel = connection.channel_or_open();
             if let Some(channel) = &channel {
-                let request = connection.with_timeout(&at_nodes.key, free(&**channel, &at_nodes));
+                let request = race.run(connection, &at_nodes.key, free(&**channel, &at_nodes));
                 let request =
                     deletes.into_iter().flatten().fold(request, |it, delete| delete.track(it));
                 requests.add(node, request);

@@ -1,15 +1,15 @@
 //! Renewals. Once more than half of the nodes confirm a lock, it is set again on those that have lost it.
 
+use std::future::pending;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::FutureExt;
 use tokio::select;
-use tokio::time::sleep;
 
 use super::ballot::Ballot;
 use super::failures::Failures;
+use super::race::Race;
 use super::request_guards::SetRequest;
 use super::requests::{Decide, Requests, return_early};
 use super::round::Round;
@@ -17,7 +17,7 @@ use super::take_request::{TakeReply, TakeRequest};
 use super::tally;
 use crate::backend::{BoxFuture, NodeChannel, Renewal, Renewed, StoreResult};
 use crate::util::clock::Timestamp;
-use crate::util::inline;
+use crate::util::timeout::until_silent;
 
 pub(super) fn renew(round: Round, batch: Vec<Renewal>) -> BoxFuture<StoreResult<Vec<Renewed>>> {
     return_early(
@@ -36,6 +36,7 @@ struct Renewing {
     /// For each lock its live ballot, and when that ends after this renewal.
     ballots: Vec<Option<(Arc<Ballot>, Timestamp)>>,
     requests: Requests<BatchReply>,
+    race: Arc<Race>,
     /// The replies so far, in order of arrival; `None` for a node that failed.
     replies: Vec<Option<Vec<Renewed>>>,
     failures: Failures,
@@ -62,9 +63,10 @@ impl Renewing {
             }
         }
         let renewals = Arc::new(renewals);
-        let mut requests = Requests::new();
+        let (mut requests, race) = (Requests::new(), round.quorum.race());
         for (node, connection) in round.connections.iter().enumerate() {
             let (connection, renewals) = (Arc::clone(connection), Arc::clone(&renewals));
+            let race = Arc::clone(&race);
             requests.add(
                 node,
                 Box::pin(async move {
@@ -73,7 +75,7 @@ impl Renewing {
                     let channel = connection.reach().await?;
                     let key =
                         renewals.first().map(|it| Arc::clone(&it.lock.key)).unwrap_or_default();
-                    let replies = connection.with_timeout(&key, channel.renew(&renewals)).await?;
+                    let replies = race.run(&connection, &key, channel.renew(&renewals)).await?;
                     Ok((channel, replies))
                 }),
             );
@@ -85,6 +87,7 @@ impl Renewing {
             renewals,
             ballots,
             requests,
+            race,
             replies: Vec::new(),
             failures,
             gone: Vec::new(),
@@ -93,11 +96,12 @@ impl Renewing {
     }
 
     async fn read_replies(&mut self, mut decide: Decide<Vec<Renewed>>) {
-        // A connect may take longer than a request. The caller waits for one node timeout at most,
+        // A connect may take longer than a request. The caller waits for it only as for a silent node,
         // and the connect then continues in the background.
-        let limit = self.round.connections[0].node.answers_within();
-        // A release under `min_hold` is a renewal, and may be polled inline.
-        let mut overdue = pin!(inline::until_in_task().then(|()| sleep(limit)));
+        let (quorum, race) = (Arc::clone(&self.round.quorum), Arc::clone(&self.race));
+        let (connections, never) = (self.round.connections.clone(), pin!(pending::<()>()));
+        let silent_for = || quorum.silent_for(&connections, "").max(race.since_majority());
+        let mut overdue = pin!(until_silent(quorum.nodes[0].answers_within(), silent_for, never));
         loop {
             let mut if_uncertain = None;
             // All are awaited together, so that a node that hangs holds up no other.
@@ -105,7 +109,7 @@ impl Renewing {
                 biased;
                 Some(_) = self.restores.next() => continue,
                 Some((node, reply)) = self.requests.next() => self.count(node, reply),
-                () = &mut overdue, if decide.is_open() => if_uncertain = Some(Renewed::Unanswered),
+                _ = &mut overdue, if decide.is_open() => if_uncertain = Some(Renewed::Unanswered),
                 else => return,
             }
             let verdicts = self.verdicts();

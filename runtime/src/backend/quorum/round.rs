@@ -8,6 +8,7 @@ use super::ballot::Ballots;
 use super::connection::NodeConnection;
 use super::failures::Failures;
 use super::node::Node;
+use super::race::Race;
 use super::requests::{Requests, return_early};
 use super::tally::majority;
 use crate::backend::{BoxFuture, DriverHome, Events, NodeChannel, StoreResult};
@@ -37,12 +38,10 @@ impl Round {
         failures: &mut Failures,
         request: impl Fn(&dyn NodeChannel) -> BoxFuture<StoreResult<T>>,
     ) -> Requests<StoreResult<T>> {
-        let mut requests = Requests::new();
+        let (mut requests, race) = (Requests::new(), self.quorum.race());
         for (node, connection) in self.connections.iter().enumerate() {
             match connection.channel_or_open() {
-                Some(channel) => {
-                    requests.add(node, connection.with_timeout(key, request(&*channel)));
-                }
+                Some(channel) => requests.add(node, race.run(connection, key, request(&*channel))),
                 None => failures.add(connection.node.down()),
             }
         }
@@ -104,6 +103,16 @@ impl Quorum {
     /// How many nodes are more than half.
     pub(super) fn majority(&self) -> usize {
         majority(self.nodes.len())
+    }
+
+    pub(super) fn race(&self) -> Arc<Race> {
+        Race::new(self.clock, self.majority())
+    }
+
+    /// The time in which a majority of `connections` has replied.
+    pub(super) fn silent_for(&self, connections: &[Arc<NodeConnection>], key: &str) -> Duration {
+        let mut times: Vec<_> = connections.iter().map(|it| it.silent_for(key)).collect();
+        *times.select_nth_unstable(self.majority() - 1).1
     }
 
     pub(super) fn now(&self) -> Timestamp {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::ballot::Ballot;
 use super::connection::NodeConnection;
 use super::failures::Failures;
+use super::race::Race;
 use super::request_guards::{DeleteRequest, SetRequest};
 use super::requests::{Decide, Requests, return_early};
 use super::round::{Quorum, Round};
@@ -147,6 +148,7 @@ struct Taking {
     owner: Lock,
     ballot: Arc<Ballot>,
     requests: Requests<Ended>,
+    race: Arc<Race>,
     votes: Votes,
     failures: Failures,
     /// The nodes that have the value, each with the channel that set it.
@@ -182,6 +184,7 @@ impl Taking {
             owner: lock.clone(),
             ballot,
             requests: Requests::new(),
+            race: quorum.race(),
             votes: Votes::new(connections.len()),
             failures: Failures::new(connections.len()),
             set_on: Vec::new(),
@@ -212,7 +215,7 @@ impl Taking {
             return;
         };
         let reply = request.send(Arc::clone(&channel), self.ballot.lock.clone(), lease);
-        let reply = connection.with_timeout(&self.owner.key, reply);
+        let reply = self.race.run(connection, &self.owner.key, reply);
         self.requests.add(node, Box::pin(async { Ended { reply: reply.await, guard, channel } }));
     }
 

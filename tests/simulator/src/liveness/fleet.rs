@@ -40,8 +40,8 @@ impl Fleet {
     /// Says how many locks were lost, and how many calls still failed one lease later.
     pub fn check(self, interruption: Interruption) -> Result<(), String> {
         let (lost, failed) = in_paused_time(async |clock| {
-            let link = Link::start(self.megabits, clock);
-            set_world(Some(Rc::new(Surroundings::of_redis(Rc::clone(&link), clock))));
+            let link = Link::start("simulated:6379", 1_000 * self.megabits, clock);
+            set_world(Some(Rc::new(Surroundings::of_redis(vec![Rc::clone(&link)], clock))));
             self.play(interruption, &link, clock).await
         });
         set_world(None);

@@ -6,6 +6,7 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
+use fastrand::Rng;
 use redis::aio::AsyncStream;
 use simulated_redis::{ConnectionId, Server};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex, split};
@@ -17,22 +18,38 @@ use crate::store::EPOCH;
 
 /// The link and its server. Only requests use up bandwidth, because replies are short.
 pub(super) struct Link {
-    megabits: u64,
+    pub(super) address: String,
+    /// The bandwidth, in kilobits per second.
+    pub(super) kilobits: Cell<u64>,
+    /// How late each reply arrives.
+    pub(super) lag_ms: Cell<u64>,
+    /// The longest random delay of a request.
+    pub(super) jitter_ms: Cell<u64>,
+    is_dead: Cell<bool>,
+    rng: RefCell<Rng>,
     clock: Clock,
     server: RefCell<Server>,
     /// Where the replies go for each open connection. Removing an entry ends its connection.
-    connections: RefCell<BTreeMap<ConnectionId, UnboundedSender<Vec<u8>>>>,
+    connections: RefCell<BTreeMap<ConnectionId, UnboundedSender<Reply>>>,
     /// When the link will have carried all packets so far, in microseconds.
     idle_at_us: Cell<u64>,
     /// Takes the server's end of each new socket.
     accept: UnboundedSender<DuplexStream>,
 }
 
+/// When a reply arrives, in milliseconds, and its bytes.
+type Reply = (u64, Vec<u8>);
+
 impl Link {
-    pub(super) fn start(megabits: u64, clock: Clock) -> Rc<Self> {
+    pub(super) fn start(address: &str, kilobits: u64, clock: Clock) -> Rc<Self> {
         let (accept, mut accepted) = unbounded_channel();
         let link = Rc::new(Self {
-            megabits,
+            address: address.to_owned(),
+            kilobits: Cell::new(kilobits),
+            lag_ms: Cell::new(0),
+            jitter_ms: Cell::new(0),
+            is_dead: Cell::new(false),
+            rng: RefCell::new(Rng::with_seed(address.bytes().map(u64::from).sum())),
             clock,
             server: RefCell::default(),
             connections: RefCell::default(),
@@ -50,6 +67,9 @@ impl Link {
     }
 
     pub(super) fn connect(&self) -> io::Result<Box<dyn AsyncStream + Send + Unpin>> {
+        if self.is_dead.get() {
+            return Err(io::ErrorKind::ConnectionRefused.into());
+        }
         let (near, far) = duplex(SOCKET_BUFFER);
         self.accept.send(far).map_err(|_| io::ErrorKind::ConnectionRefused)?;
         Ok(Box::new(near))
@@ -57,6 +77,15 @@ impl Link {
 
     pub(super) fn end_connections(&self) {
         self.connections.borrow_mut().clear();
+    }
+
+    pub(super) fn kill(&self) {
+        self.is_dead.set(true);
+        self.end_connections();
+    }
+
+    pub(super) fn has_key(&self, key: &str) -> bool {
+        self.server.borrow().get(key, self.server_time()).is_some()
     }
 
     pub(super) fn flush_scripts(&self) {
@@ -75,15 +104,20 @@ impl Link {
         let carry_requests = async {
             let mut packet = [0; PACKET];
             while let Ok(length @ 1..) = reader.read(&mut packet).await {
-                self.clock.until(self.occupy(8 * length as u64 / self.megabits)).await;
+                let carried_at_ms = self.occupy(8_000 * length as u64 / self.kilobits.get());
+                let jitter_ms = self.rng.borrow_mut().u64(..=self.jitter_ms.get());
+                self.clock.until(carried_at_ms + jitter_ms).await;
                 self.deliver(id, &packet[..length]);
             }
         };
         // As with TCP, a reply to a closed socket discards what the client had still to send.
         let carry_replies = async {
-            while let Some(reply) = replies.recv().await
-                && writer.write_all(&reply).await.is_ok()
-            {}
+            while let Some((arrival_ms, reply)) = replies.recv().await {
+                self.clock.until(arrival_ms).await;
+                if writer.write_all(&reply).await.is_err() {
+                    break;
+                }
+            }
         };
         tokio::select! {
             biased;
@@ -102,15 +136,19 @@ impl Link {
 
     fn deliver(&self, id: ConnectionId, packet: &[u8]) {
         let mut server = self.server.borrow_mut();
-        server.receive(id, packet, EPOCH + Duration::from_millis(self.clock.now_ms()));
+        server.receive(id, packet, self.server_time());
         // The server records each command for traces, which this check does not have.
         server.take_commands();
         for (to, reply) in server.take_output() {
             if let Some(connection) = self.connections.borrow().get(&to) {
                 // The connection may be about to end.
-                let _ = connection.send(reply);
+                let _ = connection.send((self.clock.now_ms() + self.lag_ms.get(), reply));
             }
         }
+    }
+
+    fn server_time(&self) -> Duration {
+        EPOCH + Duration::from_millis(self.clock.now_ms())
     }
 }
 

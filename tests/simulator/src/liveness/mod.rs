@@ -13,6 +13,7 @@
 //!
 //! [`recovery`] overloads the store for a moment, and checks that the earlier load is served again.
 //! [`fleet`] makes many `LockClient`s reconnect together over one slow [`link`] to Redis.
+//! [`sale`] sends steady calls and a burst over such links, to one Redis or to a quorum.
 //! [`shutdown`] ends a `LockClient` behind a backlog.
 
 mod clients;
@@ -22,6 +23,7 @@ mod ideal;
 mod link;
 mod network;
 pub(crate) mod recovery;
+pub(crate) mod sale;
 pub(crate) mod shutdown;
 mod workload;
 

@@ -61,7 +61,7 @@ pub(super) struct Surroundings {
 /// The store, and the way to it.
 enum Store {
     Memory(Network, Turns),
-    Redis(Rc<Link>),
+    Redis(Vec<Rc<Link>>),
 }
 
 /// Held during each write, if the connections share the store. It serves them in order of arrival.
@@ -170,8 +170,8 @@ impl Surroundings {
         Self { store: Store::Memory(network, turns), clock, rng: RefCell::new(Rng::with_seed(0)) }
     }
 
-    pub(super) fn of_redis(link: Rc<Link>, clock: Clock) -> Self {
-        Self { store: Store::Redis(link), clock, rng: RefCell::new(Rng::with_seed(0)) }
+    pub(super) fn of_redis(links: Vec<Rc<Link>>, clock: Clock) -> Self {
+        Self { store: Store::Redis(links), clock, rng: RefCell::new(Rng::with_seed(0)) }
     }
 }
 
@@ -197,8 +197,12 @@ impl World for Surroundings {
         tokio::spawn(task);
     }
 
-    fn open_socket(&self) -> BoxFuture<'static, io::Result<Box<dyn AsyncStream + Send + Unpin>>> {
-        let Store::Redis(link) = &self.store else { unreachable!("the store is in memory") };
+    fn open_socket(
+        &self,
+        address: &str,
+    ) -> BoxFuture<'static, io::Result<Box<dyn AsyncStream + Send + Unpin>>> {
+        let Store::Redis(links) = &self.store else { unreachable!("the store is in memory") };
+        let link = links.iter().find(|link| link.address == address).expect("a known server");
         Box::pin(ready(link.connect()))
     }
 

@@ -49,6 +49,19 @@ async fn a_slow_connect_that_one_lock_needs_delays_the_batch_by_one_timeout_at_m
     assert_eq!(owners(&nodes, "second"), of("a", &[true; 3]));
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_majority_that_does_not_connect_fails_a_renewal_within_one_timeout() {
+    let nodes = nodes::<3>();
+    let (channel, batch) = holding_two(&nodes).await;
+    nodes[..2].iter().for_each(|node| node.cut_and_open_after(4 * TIMEOUT));
+    let start = Instant::now();
+
+    let error = channel.renew(&batch).await.unwrap_err();
+
+    assert_eq!(error.kind, StoreErrorKind::Unavailable);
+    assert!(start.elapsed() < 2 * TIMEOUT, "{:?}", start.elapsed());
+}
+
 /// A channel that holds the locks `first` and `second`, and their renewals.
 async fn holding_two(nodes: &[Faulty]) -> (Arc<dyn Channel>, [Renewal; 2]) {
     let channel = channel(&quorum(nodes)).await;

@@ -78,7 +78,9 @@ impl Sockets {
 
     pub(super) async fn open(&self, info: &ConnectionInfo) -> RedisResult<Socket> {
         #[cfg(feature = "__simulator")]
-        if let Some(opening) = crate::util::simulated::world().map(|world| world.open_socket()) {
+        if let Some(opening) =
+            crate::util::simulated::world().map(|it| it.open_socket(&info.addr().to_string()))
+        {
             return Ok(self.watch(opening.await?, |_| None));
         }
         let unsupported = || {
