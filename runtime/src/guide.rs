@@ -184,7 +184,7 @@ pub mod kinds {}
 /// Leader election: [`Leader`](crate::jobs::Leader).
 ///
 #[cfg_attr(doc, doc = include_str!("links.md"))]
-#[cfg_attr(all(doc, any(not(doctest), feature = "cron")), doc = include_str!("../docs/leader.md"))]
+#[cfg_attr(doc, doc = include_str!("../docs/leader.md"))]
 pub mod leader {}
 
 /// Metrics, traces and logs.

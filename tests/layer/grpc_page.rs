@@ -45,7 +45,6 @@ fn page_shows_the_files_that_run() {
     let files = [
         include_str!("../recipes/printed/shop.proto"),
         include_str!("../recipes/printed/grpc.rs"),
-        include_str!("../recipes/printed/grpc_whole_server.rs"),
         include_str!("../recipes/printed/grpc_producer.rs"),
         include_str!("../recipes/printed/grpc_keepalive.rs"),
         include_str!("../recipes/printed/grpc_retries.json"),
@@ -147,7 +146,8 @@ async fn stream_that_is_open_at_sigterm_completes() {
 async fn layer_around_a_whole_server_locks_only_the_method_that_it_names() {
     let (locks, (address, incoming)) = (LockClient::in_memory(), listen());
     let lock = LockLayer::new(&locks, "tenant:<header:x-tenant>").max_waiters(0);
-    let mut server = include!("../recipes/printed/grpc_whole_server.rs");
+    let mut server = Server::builder()
+        .layer(lock.when(|call| call.uri().path() == "/shop.Stock/Audit").buffered());
     let router = server.add_service(tonic_health::server::health_reporter().1);
     let router = router.add_service(StockServer::new(Probe::Echo));
     tokio::spawn(async move { router.serve_with_incoming(incoming).await });

@@ -20,7 +20,7 @@ use tower_http::cors::CorsLayer;
 
 use crate::kit::{LONG, ask, grpc, hold, holds, post, waiters, with_header};
 
-include!("../recipes/printed/unknown_outcome.rs");
+include!("../../examples/recipes/unknown_outcome.rs");
 
 /// The ways in which a response fails after its handler has returned, but before the server has sent anything.
 #[derive(Clone, Copy, Debug)]

@@ -25,7 +25,6 @@ fn page_shows_the_files_that_run() {
     assert!(page.contains(include_str!("../recipes/printed/own_response.rs")));
     assert!(in_depth.contains(include_str!("../recipes/printed/error_format.rs")));
     assert!(in_depth.contains(include_str!("../recipes/printed/download.rs")));
-    assert!(in_depth.contains(include_str!("../recipes/printed/unknown_outcome.rs")));
 }
 
 mod per_user {

@@ -22,7 +22,7 @@ use tower_http::compression::CompressionLayer;
 use crate::program::{Program, java};
 use crate::shop::PATIENCE;
 
-include!("../recipes/printed/unknown_outcome.rs");
+include!("../../examples/recipes/unknown_outcome.rs");
 
 #[tokio::test]
 #[ignore = "needs ./tests/peers/run"]

@@ -21,7 +21,6 @@ mod equal_tokens;
 mod errors_page;
 mod existing_key;
 mod instance;
-mod leader_page;
 mod mishaps;
 mod owners;
 mod pages;
@@ -40,17 +39,22 @@ mod trial;
 mod two_primaries;
 mod user_crate;
 mod warnings;
+mod with_leader;
 
 // Written for a user's crate, so `pub`, and without this workspace's lints.
 #[allow(unreachable_pub)]
 mod printed {
     pub mod cache;
     pub mod cart;
-    pub mod consumer;
+    pub mod consumer {
+        include!("../../examples/recipes/consumer.rs");
+    }
     pub mod fenced;
     pub mod payment;
     pub mod redis_stock;
-    pub mod rerun;
+    pub mod rerun {
+        include!("../../examples/recipes/rerun.rs");
+    }
 
     include!("printed/main.rs");
 

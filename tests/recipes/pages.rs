@@ -20,8 +20,6 @@ fn recipes_are_the_files_that_run() {
         include_str!("printed/redis_stock.rs"),
         include_str!("printed/cache.rs"),
         include_str!("printed/payment.rs"),
-        include_str!("printed/rerun.rs"),
-        include_str!("printed/consumer.rs"),
     ];
 
     assert_eq!([blocks(STOCK, "rust"), blocks(RECIPES, "rust")].concat(), files);
@@ -31,10 +29,6 @@ fn recipes_are_the_files_that_run() {
         [include_str!("printed/transaction.rs").split_once("// Not printed.\n").unwrap().1]
     );
     assert_eq!(blocks("runtime/docs/testing.md", "rust")[1], include_str!("printed/race.rs"));
-    assert_eq!(
-        blocks("runtime/docs/testing-in-depth.md", "rust,ignore"),
-        [include_str!("printed/relay.rs")]
-    );
 }
 
 #[test]
@@ -158,6 +152,6 @@ pub(crate) fn cell(title: &str, column: &str) -> String {
     found.unwrap_or_else(|| panic!("the page has no column {column}")).1.to_owned()
 }
 
-fn read(page: &str) -> String {
+pub(crate) fn read(page: &str) -> String {
     fs::read_to_string(repository().join(page)).unwrap()
 }

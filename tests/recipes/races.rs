@@ -20,7 +20,7 @@ use crate::printed::{fenced, stock};
 use crate::redis_data;
 use crate::trial::Work::{self, Cache, Cart, Fenced, Payment, RedisStock, Stock};
 
-include!("printed/relay.rs");
+include!("../../examples/recipes/relay.rs");
 
 macro_rules! races {
     ($($name:ident: $work:expr, $prefix:literal;)+) => {$(

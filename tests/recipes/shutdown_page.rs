@@ -9,10 +9,7 @@ fn page_shows_the_code_that_runs() {
 
     let service = include_str!("../behaviour/programs/printed/service.rs");
     assert!(service.replace("\n    ", "\n").contains(serve), "{serve}");
-    assert_eq!(
-        others,
-        [include_str!("printed/on_message.rs"), include_str!("printed/two_servers.rs")]
-    );
+    assert_eq!(others, [include_str!("printed/on_message.rs")]);
 }
 
 mod on_message {
@@ -63,7 +60,7 @@ mod two_servers {
 
     use crate::instance::until;
 
-    include!("printed/two_servers.rs");
+    include!("../../examples/recipes/two_servers.rs");
 
     #[tokio::test]
     async fn request_gets_its_lock_after_the_other_server_has_ended() {

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use testkit::repository;
 
 /// Pages that are read in the repository only.
-const REPOSITORY: [&str; 10] = [
+const REPOSITORY: [&str; 11] = [
     "README.md",
     "README.zh-CN.md",
     "CHANGELOG.md",
@@ -16,6 +16,7 @@ const REPOSITORY: [&str; 10] = [
     "SECURITY.md",
     "UPGRADING.md",
     "examples/README.md",
+    "examples/recipes/README.md",
     "runtime/ARCHITECTURE.md",
     "runtime/docs/zh-CN/getting-started.md",
     "tests/README.md",

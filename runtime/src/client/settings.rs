@@ -14,7 +14,14 @@ use crate::options::{OnLost, Release};
 /// `Deserialize`: see [settings from a file](crate::guide::options#from-a-file-or-the-environment).
 ///
 /// Each field sets the [builder](LockClientBuilder) option of that name; `None` keeps the default.
-/// For options without a field, such as `read_only`, continue with [`builder`](Self::builder).
+/// `local_handoff` is two fields. Put `format`, `quorum` and the TLS certificates into the URL. For
+/// `read_only`, and options that take a closure or a `redis::Client`, continue with
+/// [`builder`](Self::builder).
+///
+/// In a file or the environment, a duration needs a unit, as in `500ms`, and a number may be text. On is
+/// `true`, `yes`, `on` or `1`, and off is `false`, `no`, `off` or `0`. Case is ignored, as it is for
+/// `on_lost` and `release`. An empty value leaves the option unset, but is an error for `url` and
+/// `namespace`. An unknown field is an error too, and each error names its field.
 ///
 /// ```
 /// let mut settings = distlock::settings::ClientSettings::new("redis://app:secret@redis.example/");

@@ -23,14 +23,12 @@ use crate::scope::finish::{Finish, finish};
 /// outer timeout fires. Mount it on a whole router or tonic server.
 ///
 /// It covers every lock that is taken beneath it: by the attribute, by `run`, by a guard or by a
-/// [`LockLayer`](super::LockLayer). Once a locked function has begun or a guard was returned, the
-/// handler runs to its end, also past the release. A handler that only waits for a lock, or takes
-/// none, is cancelled as usual. A lost lock, `max_hold` and `shutdown` still cancel a locked
-/// function.
+/// [`LockLayer`](super::LockLayer). A lost lock, `max_hold` and `shutdown` still cancel a locked function.
 ///
 /// If a dropped handler has started a locked function (even under `run_unlocked`) or has got a
-/// guard, it moves to a new task, with its `tracing` span, and runs to its end. Any other handler
-/// is cancelled, although hyper may not notice a disconnect while the request body is unread.
+/// guard, it moves to a new task, with its `tracing` span, and runs to its end, also past the release.
+/// Any other handler is cancelled, although hyper may not notice a disconnect while the request body is
+/// unread.
 ///
 /// The attribute's `if_busy` runs without the lock, so a disconnect still cancels work in it, unless
 /// the handler has already got another lock.
@@ -38,7 +36,10 @@ use crate::scope::finish::{Finish, finish};
 /// Inside a `LockLayer`, it also keeps that layer's lock held until the handler ends.
 ///
 /// With the feature `tonic`, a gRPC upload that its client cancels fails with `ABORTED`; tonic alone
-/// reports a normal end. The request's body must be that of tonic or axum, as it is in `named_layer`.
+/// reports a normal end. The request's body must be that of tonic or axum, as it is in `named_layer`. An
+/// upload can still look complete if a tonic client drops the sender of its request stream, a keep-alive
+/// timeout closes the connection, a proxy ends the stream for a client that has disappeared, or the
+/// stream is reset with `NO_ERROR` after the response has begun.
 ///
 /// [The guide](crate::guide::routes#clients-that-hang-up) says what is not covered. For code
 /// without tower there is [`finish`](crate::tasks::finish).

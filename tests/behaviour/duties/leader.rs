@@ -500,13 +500,11 @@ macro_rules! outlasts_outages_of {
 outlasts_outages_of! { redis quorum postgres mysql etcd zookeeper }
 
 mod printed {
-    include!("printed/nightly.rs");
+    include!("../../../examples/recipes/nightly_leader.rs");
 
     /// On the paused clock the first wait is the time until the next real 02:30.
     #[tokio::test(start_paused = true)]
-    async fn nightly_task_of_the_page_runs_on_the_leader_and_ends_at_shutdown() {
-        let page = include_str!("../../../runtime/docs/leader.md");
-        assert!(page.contains(include_str!("printed/nightly.rs")));
+    async fn nightly_task_of_the_recipe_runs_on_the_leader_and_ends_at_shutdown() {
         let locks = LockClient::builder().url("memory:").lease(super::LONG * 10).build().unwrap();
         let (ran, mut runs) = tokio::sync::mpsc::unbounded_channel::<SystemTime>();
         let start = SystemTime::now();

@@ -1,4 +1,4 @@
-//! When a release on Redis skips an instance whose connection has closed, as `waiting.md` describes it.
+//! When a release on Redis skips an instance whose connection has closed, as `ARCHITECTURE.md` describes it.
 
 use testkit::{RedisServer, patient};
 

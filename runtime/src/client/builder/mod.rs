@@ -407,16 +407,6 @@ impl LockClientBuilder {
     /// after a read lock or a semaphore, or when a `min_hold` ends.
     ///
     /// Defaults to zero: a release passes the lock to the next waiter immediately.
-    ///
-    /// ```
-    /// use std::time::Duration;
-    ///
-    /// let locks = distlock::LockClient::builder()
-    ///     .url("redis://redis.example/")
-    ///     .leave_free(Duration::from_millis(20))
-    ///     .build()?;
-    /// # Ok::<(), distlock::LockError>(())
-    /// ```
     #[cfg(feature = "redis")]
     pub fn leave_free(mut self, moment: Duration) -> Self {
         self.tuning.leave_free = moment;
@@ -425,6 +415,10 @@ impl LockClientBuilder {
 
     /// Sets how long each round trip of an attempt to connect may take. The whole attempt may take
     /// twenty times as long.
+    ///
+    /// If a DNS server is down, each lookup waits for the resolver's own timeout. MariaDB and MySQL
+    /// also look up a new host's name before they greet it. If such a lookup is slow, the server looks
+    /// dead, so repair DNS, or raise both this timeout and [`wait`](Self::wait) above the lookup's time.
     ///
     /// Defaults to 1 second. More than a day counts as a day. `?connect_timeout=5s` in the URL
     /// overrides this.
@@ -442,6 +436,16 @@ impl LockClientBuilder {
     ///
     /// Defaults to 1 second. More than a day counts as a day. `?response_timeout=3s` in the URL
     /// overrides this. If the URLs of a quorum's nodes have different values, the longest counts.
+    ///
+    /// # The first seconds of an outage
+    ///
+    /// A store that falls silent is recognised only after this time. So a call with a shorter `wait`
+    /// gets `Timeout`, and does not run under `run_unlocked`. Later calls get `Backend`, once the store
+    /// has been silent for a further `response_timeout`. Calls that were already waiting for a held
+    /// lock notice the silence only after their next poll, and may get `Timeout` for five more seconds.
+    ///
+    /// An idle client learns that an outage has ended only at its next call. If the store does not
+    /// answer within that call's `wait`, the call gets `Backend`, or runs unlocked under `run_unlocked`.
     pub fn response_timeout(mut self, response_timeout: Duration) -> Self {
         self.store_settings.connection.response_timeout = response_timeout.min(LONGEST_TIMEOUT);
         self.tuning.response_timeout = self.store_settings.connection.response_timeout;

@@ -1,4 +1,4 @@
-//! A running service moves to another store, as `coming-from.md` describes. `printed*.rs` is its code.
+//! A running service moves to another store, as `coming-from.md` describes. `printed.rs` is its code.
 
 use std::future::pending;
 use std::time::SystemTime;
@@ -11,7 +11,7 @@ use testkit::{RedisServer, Store, eventually, on_every_store, patient, unique_ke
 use crate::common::{LONG, literal};
 
 include!("printed.rs");
-include!("printed_job.rs");
+include!("../../../../examples/recipes/moving_job.rs");
 
 on_every_store! {
     each_deploy_excludes_the_one_before,
@@ -21,7 +21,6 @@ on_every_store! {
 fn page_prints_the_code_that_runs() {
     let page = include_str!("../../../../runtime/docs/coming-from.md");
     assert!(page.contains(include_str!("printed.rs")));
-    assert!(page.contains(include_str!("printed_job.rs")));
 }
 
 /// The move is from memory, or from Redis where time is real, to `store`.

@@ -1,17 +1,10 @@
-//! The leader that `leader.md` runs beside a server. `traps` shows why it runs inside `serve`.
+//! The recipe of a leader beside a server. `traps` shows why it runs inside `serve`.
 
 use testkit::http;
 
 use crate::instance::{LONG, until};
-use crate::pages::blocks;
 
-include!("printed/with_leader.rs");
-
-#[test]
-fn page_prints_the_code_that_runs() {
-    let printed = include_str!("printed/with_leader.rs");
-    assert_eq!(blocks("runtime/docs/leader.md", "rust,ignore"), [printed]);
-}
+include!("../../examples/recipes/with_leader.rs");
 
 #[tokio::test]
 async fn server_and_leader_run_together_and_end_at_the_signal() {

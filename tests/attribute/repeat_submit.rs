@@ -1,14 +1,8 @@
-//! The form of `@RepeatSubmit` in `coming-from.md`. `printed.rs` is its code.
+//! The recipe that rejects a repeated form, as `@RepeatSubmit` does.
 
 use std::time::Duration;
 
-include!("printed.rs");
-
-#[test]
-fn page_prints_the_code_that_runs() {
-    let page = include_str!("../../../runtime/docs/coming-from.md");
-    assert!(page.contains(include_str!("printed.rs")));
-}
+include!("../../examples/recipes/repeat_submit.rs");
 
 #[tokio::test(start_paused = true)]
 async fn key_stays_after_a_success_and_is_free_after_a_failure() {
