@@ -120,6 +120,7 @@ async fn a_cancelled_acquire_that_arrives_after_its_release_is_deleted() {
     for late in [TIMEOUT / 2, 2 * TIMEOUT] {
         let nodes = nodes::<3>();
         let (quorum, ours) = (quorum(&nodes), lock("k", "a"));
+        // A connection of its own, so that the deletes do not queue behind the acquire.
         let other = Contender::on(Arc::clone(&quorum) as Arc<dyn Backend>).await;
         for node in &nodes {
             node.fates(move |what| match what {
@@ -127,9 +128,9 @@ async fn a_cancelled_acquire_that_arrives_after_its_release_is_deleted() {
                 _ => Fate::PROMPT,
             });
         }
-        assert!(poll_immediate(channel(&quorum).await.acquire(&ours, LEASE)).await.is_none());
+        assert!(poll_immediate(other.channel().acquire(&ours, LEASE)).await.is_none());
 
-        assert_eq!(other.channel().release(&ours, CLAIM).await.unwrap(), Released::Gone);
+        assert_eq!(channel(&quorum).await.release(&ours, CLAIM).await.unwrap(), Released::Gone);
 
         sleep(LEASE / 2).await;
         assert_eq!(owners(&nodes, "k"), of("", &[false; 3]), "{late:?}");
