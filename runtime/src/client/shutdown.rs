@@ -37,10 +37,10 @@ impl LockClient {
     /// # Cancelled calls
     ///
     /// If you drop a call whose acquire is unanswered, that acquire may still take the lock. `shutdown`
-    /// waits for its release too, as far as the deadline allows, and the `LockClient` repeats that release
-    /// for one lease. But if the process exits, the key can stay until its lease ends, even after `Ok`:
+    /// waits for the release that undoes it, and the `LockClient` repeats that release for one lease. If
+    /// the process exits, the key can still stay until its lease ends, even after `Ok`:
     ///
-    /// - if the call's connection has stalled for over a second, or beyond the deadline;
+    /// - if the call's connection stalls for over a second, or beyond the deadline;
     /// - on one node of a quorum, if that node has just lost its scripts, as by `SCRIPT FLUSH`. The other
     ///   nodes still grant the lock.
     ///
@@ -62,11 +62,11 @@ impl LockClient {
         let state = &self.0.state;
         let (start, closer) = (Instant::now(), Closer(state));
         self.drain();
-        // No other instance runs a tick that is claimed here. One that this leaves out is counted.
+        // No other instance will run a tick that this one has claimed, so give it time to start.
         let _ = timeout(deadline / 2, self.duties_reach(|it| it.ticks_without_lock == 0)).await;
         drop(closer);
         if await_releases(state, deadline.saturating_sub(start.elapsed())).await.is_ok() {
-            // The queue is shared, and a client in paused time must not wait for another's events.
+            // All clients share the log queue, so one in paused time must not wait for it.
             #[cfg(any(feature = "metrics", feature = "tracing"))]
             if state.driver_home == crate::backend::DriverHome::OwnThread {
                 let flushed = crate::observe::relay::flush();
@@ -101,7 +101,7 @@ pub(super) struct Report {
     pub(super) released: Result<(), LockError>,
 }
 
-/// Ends the granting of locks when it is dropped, so also if the call of `shutdown` is.
+/// Ends the granting of locks on drop, so that cancelling `shutdown` ends it too.
 struct Closer<'a>(&'a ClientState);
 
 impl Drop for Closer<'_> {
@@ -113,9 +113,9 @@ impl Drop for Closer<'_> {
 
 /// Waits until no lock is held and the store has confirmed all releases.
 ///
-/// The driver's repetition of a release can overtake a dropped acquire, and find no lock yet. The caller's
-/// own send follows that acquire, and an exit would discard it. So this waits for that send too, but
-/// never fails for it: the caller's runtime may no longer be polled, with the key free.
+/// A background retry of a release can arrive before a cancelled acquire, and free nothing. The release
+/// on the caller's connection arrives after that acquire, so this waits for it too. Its timeout is no
+/// error, because the caller's runtime may have stopped without having taken the lock.
 async fn await_releases(state: &ClientState, limit: Duration) -> Result<(), Elapsed> {
     let start = Instant::now();
     timeout(limit, state.wait_until(&state.closing, LockTable::is_quiet)).await?;
@@ -137,7 +137,7 @@ async fn await_releases(state: &ClientState, limit: Duration) -> Result<(), Elap
     Ok(())
 }
 
-/// Names the locks that are held. Not those of leaders, whose work may be an endless loop.
+/// Names the locks that are held. Omits leaders' locks, whose work may be an endless loop.
 fn keys_at_work(table: &LockTable) -> Option<String> {
     let holds = table.watchdog.tagged_leases().filter(|(tag, _)| !tag.is_term);
     let keys: BTreeSet<_> = holds.map(|(_, lease)| lease.key()).collect();

@@ -1,8 +1,8 @@
 //! The timeout of a request that goes to all nodes.
 //!
-//! A node's timeout counts silence, so a node that is seconds behind can still reply. But once a majority
-//! has replied, the other nodes count as silent. Otherwise one slow node would delay each split vote, and
-//! the load that the majority serves would let it fall ever further behind.
+//! Each reply from a node restarts its timeout. But once a majority has answered the request, the other
+//! nodes get only one more timeout. Otherwise a slow node would delay each split vote, and its backlog
+//! would keep growing.
 
 use std::sync::Arc;
 use std::time::Duration;

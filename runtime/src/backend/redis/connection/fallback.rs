@@ -1,7 +1,7 @@
 //! Sends a request again in another form, if the server does not know its command or script.
 //!
-//! Other requests overtake the resend. The release of its owner cannot: the resend comes from the
-//! request's own future, and an owner is released only after that future has ended or was dropped.
+//! Other requests may overtake a resent acquire, but the same owner's release cannot. The resend comes
+//! from the acquire's own future, and the release is sent only after that future has ended or was dropped.
 
 use std::pin::pin;
 
@@ -32,7 +32,7 @@ impl Connection {
         let missing = request.called().filter(|_| error::is_unknown_script(&error));
         if missing.is_some_and(|script| !self.claim_to_send(script, pending.sent.number)) {
             match self.send_again(&request.command, mode, &mut pending).await? {
-                // The other call may have been cancelled, or a proxy may have chosen another server.
+                // The call with the text may have been cancelled, or a proxy sent it elsewhere.
                 Err(again) => error = again,
                 reply => return self.finish(pending, reply),
             }
@@ -56,8 +56,8 @@ impl Connection {
         self.finish(pending, reply)
     }
 
-    /// Sends `command` as a new request, which replaces `pending`. Under its old number it would count
-    /// as overtaken by the requests that are now ahead of it, and could time out behind them.
+    /// Sends `command` as a new request, which replaces `pending`. Only at its new place in the line do
+    /// the replies to the requests ahead of it postpone its timeout.
     async fn send_again<'a>(
         &'a self,
         command: &Cmd,
@@ -69,8 +69,8 @@ impl Connection {
         pending.wait(pin!(self.round_trip(command, mode))).await
     }
 
-    /// Whether the call whose request number `failed` has missed `script` must send its text. It need
-    /// not if another call has sent the text after that request. So a burst sends the text once.
+    /// Request number `failed` has found `script` missing. Returns whether its caller must send the text,
+    /// because no other call has done so since that request. So a burst sends the text once.
     fn claim_to_send(&self, script: &'static Script, failed: u64) -> bool {
         let (next, mut sent) = (self.state.in_flight.next_number(), self.sent_scripts.lock());
         let carried_by = sent.entry(script.hash()).or_default();
