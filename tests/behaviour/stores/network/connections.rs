@@ -7,7 +7,7 @@ use tokio::runtime::Builder;
 use tokio::time::Instant;
 
 use super::Scene;
-use crate::common::{Inside, LONG, LockText, SLACK, literal, ms, poll_once, queued_at};
+use crate::common::{ANSWERED, Inside, LONG, LockText, SLACK, literal, ms, poll_once, queued_at};
 
 /// A firewall has forgotten the connections; new ones work.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -69,7 +69,10 @@ async fn contention_goes_on_while_connections_are_killed() {
     let mut tasks = Vec::new();
     for _ in 0..4 {
         // No lease or wait ends in time to hide a call that hangs.
-        let client = scene.patient().lease(LONG).wait(10 * LONG).build().unwrap();
+        // The timeouts must end in time, though. A request that is handed to the `redis` crate just as its
+        // connection ends may get neither a reply nor an error.
+        let builder = scene.builder().response_timeout(ANSWERED).connect_timeout(ANSWERED);
+        let client = builder.lease(LONG).wait(10 * LONG).build().unwrap();
         for _ in 0..2 {
             let (client, key, inside) = (client.clone(), scene.key.clone(), inside.clone());
             tasks.push(tokio::spawn(async move {
