@@ -20,18 +20,18 @@ use tower::ServiceExt;
 
 use crate::critical_section::{self, pause};
 use crate::findings::FORCED;
-use crate::witness::{Ending, Inside, UNLIMITED, Witness};
+use crate::witness::{Ending, Inside, Judge, UNLIMITED, Witness};
 use crate::{ms, one_in};
 
 /// Builds a random call. `number` is unique in the round, and names the keys that only this call uses.
-/// `operator` unlocks by force.
+/// `judge` is that of `client`. `operator` unlocks by force.
 pub(crate) fn random(
     witness: &Arc<Witness>,
-    client: &LockClient,
+    (client, judge): (&LockClient, &Judge),
     operator: &LockClient,
     number: usize,
 ) -> impl Future<Output = ()> + use<> {
-    let on = |names: &[&str], limit| Target::new(witness, client, names, limit);
+    let on = |names: &[&str], limit| Target::new(witness, judge, client, names, limit);
     let own = |name: &str| on(&[&format!("{name}-{number}")], 1);
     let contended = || match fastrand::u8(..10) {
         0 | 1 => on(&["b"], UNLIMITED),
@@ -67,6 +67,7 @@ pub(crate) fn random(
 #[derive(Clone)]
 struct Target {
     witness: Arc<Witness>,
+    judge: Judge,
     keys: Vec<String>,
     limit: usize,
     /// Has only the keys and the kind of the lock, so that nested calls can use it too.
@@ -75,7 +76,13 @@ struct Target {
 }
 
 impl Target {
-    fn new(witness: &Arc<Witness>, client: &LockClient, names: &[&str], limit: usize) -> Self {
+    fn new(
+        witness: &Arc<Witness>,
+        judge: &Judge,
+        client: &LockClient,
+        names: &[&str],
+        limit: usize,
+    ) -> Self {
         let keys: Vec<_> = names.iter().map(|name| witness.key(name)).collect();
         let kind = match limit {
             1 if one_in(4) => LockOptions::new().fencing(),
@@ -93,31 +100,32 @@ impl Target {
             2 => kind.min_hold(ms(100)).wait(ms(60_000)),
             _ => kind.strict(),
         };
-        Self { witness: Arc::clone(witness), keys, limit, request, options }
+        Self { witness: Arc::clone(witness), judge: judge.clone(), keys, limit, request, options }
     }
 
     async fn run(self) {
-        self.witness.judge("run", self.with_options().run(|held| self.work(&held)).await);
+        self.judge.accept("run", self.with_options().run(|held| self.work(&held)).await);
     }
 
     async fn run_impatiently(self) {
         let wait = ms(if one_in(2) { 0 } else { fastrand::u64(1..30) });
+        let judge = self.judge.one_try();
         let outcome = self.with_options().wait(wait).run(|held| self.work(&held)).await;
         if !outcome.as_ref().is_err_and(|error| error.kind() == LockErrorKind::Timeout) {
-            self.witness.judge("a call with a short wait", outcome);
+            judge.accept("a call with a short wait", outcome);
         }
     }
 
     async fn use_guard(self) {
-        let witness = &self.witness;
-        let Some(guard) = witness.judge("acquire", self.with_options().acquire().await) else {
+        let Self { witness, judge, .. } = &self;
+        let Some(guard) = judge.accept("acquire", self.with_options().acquire().await) else {
             return;
         };
-        witness.judge("scope", guard.scope(async { self.work(&guard).await }).await);
+        judge.accept("scope", guard.scope(async { self.work(&guard).await }).await);
         match fastrand::u8(..3) {
             0 => drop_on_a_thread((guard, witness.begin("dropping a guard"))),
             1 => drop(guard),
-            _ => _ = witness.judge("release", guard.release().await),
+            _ => _ = judge.accept("release", guard.release().await),
         }
     }
 
@@ -126,24 +134,24 @@ impl Target {
         let request = client.blocking().lock_all(keys).options(self.options.clone());
         let activity = self.witness.begin(format!("blocking on {:?}", self.keys));
         let call = move || {
-            let (witness, _activity) = (&self.witness, activity);
-            let Some(guard) = witness.judge("a blocking acquire", request.acquire()) else {
+            let (judge, _activity) = (&self.judge, activity);
+            let Some(guard) = judge.accept("a blocking acquire", request.acquire()) else {
                 return;
             };
             let inside = self.enter(&guard);
             if one_in(2) {
-                witness.judge("blocking_extend", guard.blocking_extend(ms(70_000)));
+                judge.one_try().accept("blocking_extend", guard.blocking_extend(ms(70_000)));
             }
             drop(inside);
             if one_in(2) {
-                witness.judge("a blocking release", guard.release());
+                judge.accept("a blocking release", guard.release());
             }
         };
         async { drop(thread::spawn(call)) }
     }
 
     async fn route(self, client: LockClient) {
-        let witness = Arc::clone(&self.witness);
+        let (witness, judge) = (Arc::clone(&self.witness), self.judge.clone());
         let request =
             http::Request::post(format!("/{}", self.keys[0])).body(Body::empty()).unwrap();
         let hold = if one_in(2) { Hold::UntilBodyEnd } else { Hold::UntilResponse };
@@ -152,24 +160,22 @@ impl Target {
         let app = Router::new().route("/{key}", route).layer(FinishLayer::new());
         let response = app.oneshot(request).await.unwrap();
         let body = response.into_body().collect().await.map(|body| body.to_bytes());
-        if !body.as_ref().is_ok_and(|body| body == "done")
-            && witness.plan.ending != Ending::Shutdown
-        {
+        if !body.as_ref().is_ok_and(|body| body == "done") && !judge.is_shut_down() {
             witness.report(format!("a route responds with {body:?}"));
         }
     }
 
     /// No other call uses this key, so each try-lock must get it, however the last one released it.
     async fn try_repeatedly(self) {
+        let mut previous_try: Option<Judge> = None;
         for _ in 0..4 {
             let _activity = self.witness.begin("a try-lock");
             let release = if one_in(2) { Release::Background } else { Release::Await };
+            let judge = self.judge.one_try();
             let outcome = self.request.clone().release(release).try_acquire().await;
-            let Some(guard) = self.witness.judge("try_acquire", outcome) else { return };
+            let Some(guard) = judge.accept("try_acquire", outcome) else { return };
             let Some(guard) = guard else {
-                // A release that has failed with its connection leaves the key busy until its retry.
-                let plan = self.witness.plan;
-                if !plan.kills_connections && plan.ending != Ending::RuntimeDropped {
+                if !previous_try.is_some_and(|judge| judge.may_owe_a_release()) {
                     self.witness.report("a try-lock finds a free key busy");
                 }
                 return;
@@ -177,8 +183,9 @@ impl Target {
             match fastrand::u8(..4) {
                 0 => drop(guard),
                 1 => thread::spawn(|| drop(guard)).join().unwrap(),
-                _ => _ = self.witness.judge("release", guard.release().await),
+                _ => _ = self.judge.accept("release", guard.release().await),
             }
+            previous_try = Some(judge);
             pause().await;
         }
     }
@@ -187,7 +194,7 @@ impl Target {
         // A term that fails is followed by another election.
         let outcome = |()| if one_in(4) { Err("the term fails") } else { Ok(()) };
         let leader = client.leader(self.key()).run(|term| self.work(&term).map(outcome));
-        self.witness.judge("a leader", leader.await);
+        self.judge.accept("a leader", leader.await);
     }
 
     async fn run_job(self, client: LockClient) {
@@ -196,7 +203,7 @@ impl Target {
             self.work(&tick)
         });
         if let Ok(outcome) = timeout(ms(400), job).await {
-            self.witness.judge("a job", outcome);
+            self.judge.accept("a job", outcome);
         }
     }
 
@@ -211,7 +218,9 @@ impl Target {
         let call = self.request.lease(ms(6_000)).run(|_| {
             let activity = witness.begin("force_unlock");
             tokio::spawn(async move {
-                witness.judge("force_unlock", operator.force_unlock(key).await);
+                if let Err(error) = operator.force_unlock(key).await {
+                    witness.report(format!("force_unlock fails: {error:?}"));
+                }
                 drop(activity);
             });
             pending::<()>()
@@ -219,7 +228,7 @@ impl Target {
         let outcome = call.await;
         if !outcome.as_ref().is_err_and(|error| matches!(error.kind(), LockErrorKind::Lost { .. }))
         {
-            self.witness.judge("a call that is unlocked by force", outcome);
+            self.judge.accept("a call that is unlocked by force", outcome);
         }
     }
 
@@ -232,7 +241,7 @@ impl Target {
     }
 
     fn enter(&self, held: &HeldLock) -> Inside {
-        self.witness.enter(&self.keys, self.limit, held)
+        self.witness.enter(&self.keys, self.limit, held, self.judge.clone())
     }
 
     fn work(&self, held: &HeldLock) -> BoxFuture<'static, ()> {

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use distlock::LockRequest;
 use distlock::tasks::{LockScope, finish};
+use distlock::{LockError, LockErrorKind, LockRequest};
 use futures_util::future::join_all;
 use tokio::sync::Mutex;
 use tokio::task::yield_now;
@@ -15,7 +15,7 @@ use crate::{ms, one_in};
 /// Uses the lock in a random way. `again` requests the same lock, for nested calls.
 pub(crate) async fn run(inside: Inside, again: LockRequest) {
     let (inside, turn) = (Arc::new(inside), Arc::new(Mutex::new(())));
-    let Inside { witness, held, .. } = &*inside;
+    let Inside { witness, judge, held, .. } = &*inside;
     let nested = || nested_call(Arc::clone(&inside), again.clone(), Arc::clone(&turn));
     match fastrand::u8(..10) {
         0 => drop(join_all([nested(), nested()]).await),
@@ -26,17 +26,23 @@ pub(crate) async fn run(inside: Inside, again: LockRequest) {
             }
             if one_in(2) {
                 for outcome in join_all(tasks).await.into_iter().flatten() {
-                    witness.judge("an instrumented task", outcome);
+                    judge.accept("an instrumented task", outcome);
                 }
             }
         }
-        3 => _ = witness.judge("extend", held.extend(ms(70_000)).await),
+        3 => _ = judge.one_try().accept("extend", held.extend(ms(70_000)).await),
         4 => {
-            // These race with the end of the hold, so they may fail. They must leave no lock behind.
-            let held = held.clone();
-            tokio::spawn(
-                async move { tokio::join!(held.extend(ms(70_000)), held.fencing_token()) },
-            );
+            // These race with the end of the hold, so they may find it lost. They must leave no lock behind.
+            let (held, judge, has_token) = (held.clone(), judge.one_try(), inside.limit == 1);
+            tokio::spawn(async move {
+                let (extended, token) = tokio::join!(held.extend(ms(70_000)), held.fencing_token());
+                let errors = [extended.err(), token.err().filter(|_| has_token)];
+                let is_lost =
+                    |error: &LockError| matches!(error.kind(), LockErrorKind::Lost { .. });
+                for error in errors.into_iter().flatten().filter(|error| !is_lost(error)) {
+                    judge.accept::<()>("a request at the end of a hold", Err(error));
+                }
+            });
         }
         5 | 6 => {
             let (held, activity) = (held.clone(), witness.begin("waiting for the end of a hold"));
@@ -51,7 +57,7 @@ pub(crate) async fn run(inside: Inside, again: LockRequest) {
     }
     if inside.limit == 1
         && one_in(2)
-        && let Some(token) = witness.judge("fencing_token", held.fencing_token().await)
+        && let Some(token) = judge.one_try().accept("fencing_token", held.fencing_token().await)
     {
         witness.note_token(held.key(), token);
     }
@@ -77,5 +83,5 @@ async fn nested_call(inside: Arc<Inside>, request: LockRequest, turn: Arc<Mutex<
         }
         pause().await;
     });
-    inside.witness.judge("a nested call", call.await);
+    inside.judge.accept("a nested call", call.await);
 }

@@ -1,12 +1,13 @@
 //! Looks for races between threads, which the single thread of the simulator cannot show.
 //!
 //! `.ci/run threads` runs this with random sleeps around the library's mutexes. The workload is a series
-//! of [rounds](round). It fails on an overlap, a falling token, a false loss, a lock left behind, a free
-//! lock that waits, or a panic on any thread. A run cannot be repeated exactly, so pin each race that it
-//! finds with a test of its own.
+//! of [rounds](round). It fails on an overlap, a falling token, a false loss, an error that no
+//! [fault](faults) explains, a lock left behind, a free lock that waits, or a panic on any thread. A run
+//! cannot be repeated exactly, so pin each race that it finds with a test of its own.
 
 mod calls;
 mod critical_section;
+mod faults;
 mod findings;
 mod round;
 mod store;

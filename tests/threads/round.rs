@@ -5,13 +5,15 @@
 
 use std::sync::Arc;
 use std::thread;
+use std::time::Instant;
 
-use distlock::{LockClient, LockKey};
+use distlock::{LockClient, LockError, LockErrorKind, LockKey};
 use testkit::woken_within;
 use tokio::runtime::{Handle, Runtime};
 
-use crate::store::Store;
-use crate::witness::{Ending, Plan, SECOND_RUNTIME, Witness};
+use crate::faults::SECOND_RUNTIME;
+use crate::store::{CLIENTS, Store};
+use crate::witness::{Ending, Plan, Witness};
 use crate::{calls, ms, one_in, runtime};
 
 /// Returns how many critical sections have run.
@@ -35,10 +37,12 @@ pub(crate) fn play(number: u64, store: &Store, main: &Handle) -> u64 {
             Ending::Calm => {}
             Ending::ClientsDropped => clients.clear(),
             Ending::RuntimeDropped => {
+                round.witness.faults().is_second_runtime_dropped = true;
                 second = None;
                 round.restart_drivers(&clients);
             }
             Ending::Shutdown => {
+                round.witness.faults().shut_down = Some(0);
                 round.shut_down(&clients.remove(0), [0, 10, 60_000][fastrand::usize(..3)]);
             }
         }
@@ -64,19 +68,21 @@ struct Round<'a> {
 
 impl Round<'_> {
     fn begin_burst(&self, second: &Handle) -> Vec<LockClient> {
-        let clients: Vec<_> = (0..fastrand::u8(1..4)).map(|_| self.new_client()).collect();
+        let clients: Vec<_> =
+            (0..fastrand::usize(1..=CLIENTS)).map(|at| self.new_client(at)).collect();
         // A forced unlock takes as long as a claim.
         let operator = self.store.builder().claim_lease(ms(200)).build().unwrap();
         for number in 0..fastrand::usize(2..16) {
-            let client = fastrand::choice(&clients).unwrap();
+            let at = fastrand::usize(..clients.len());
+            let client = (&clients[at], &self.witness.judge(at));
             let runtime = if one_in(2) { self.main } else { second };
             runtime.spawn(calls::random(&self.witness, client, &operator, number));
         }
         clients
     }
 
-    fn new_client(&self) -> LockClient {
-        let mut builder = self.store.builder();
+    fn new_client(&self, number: usize) -> LockClient {
+        let mut builder = self.store.builder_of(number);
         if one_in(2) {
             builder = builder.local_handoff(fastrand::u32(..4), ms(500));
         }
@@ -91,22 +97,33 @@ impl Round<'_> {
     fn kill_connections(&self) {
         for _ in 0..fastrand::u8(1..7) {
             thread::sleep(ms(fastrand::u64(..if one_in(2) { 20 } else { 150 })));
-            self.store.kill_connections();
+            // The `LockClient`s that are spared have no excuse for an error.
+            for client in (0..CLIENTS).filter(|_| !one_in(3)) {
+                self.witness.faults().kill_begins(client);
+                let connections = self.store.kill_connections(client);
+                self.witness.faults().kill_ends(connections, Instant::now());
+            }
         }
     }
 
     /// In memory, a driver ends with its caller's runtime, and only the next call starts another.
     fn restart_drivers(&self, clients: &[LockClient]) {
-        for client in clients.iter().filter(|_| self.store.is_in_memory()) {
+        for (at, client) in clients.iter().enumerate().filter(|_| self.store.is_in_memory()) {
             let call =
                 client.lock(LockKey::verbatim(self.witness.key("restart"))).run(|_| async {});
-            self.witness.judge("a call after a runtime's end", self.main.block_on(call));
+            self.witness.judge(at).accept("a call after a runtime's end", self.main.block_on(call));
         }
     }
 
     fn shut_down(&self, client: &LockClient, deadline_millis: u64) {
-        if let Some(outcome) = self.in_time("shutdown", client.shutdown(ms(deadline_millis))) {
-            self.witness.judge("shutdown", outcome);
+        let outcome = self.in_time("shutdown", client.shutdown(ms(deadline_millis)));
+        // A shutdown with a short deadline rightly reports the locks that it had no time to release.
+        let is_cut_short =
+            |error: &LockError| deadline_millis < 60_000 && error.kind() == LockErrorKind::ShutDown;
+        if let Some(Err(error)) = outcome
+            && !is_cut_short(&error)
+        {
+            self.witness.report(format!("shutdown fails: {error:?}"));
         }
     }
 

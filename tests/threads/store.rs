@@ -55,11 +55,23 @@ impl Store {
     }
 
     fn on(servers: Servers) -> Self {
-        Self { viewer: servers.builder().build().unwrap(), servers }
+        for server in servers.redis_primaries() {
+            for user in (0..CLIENTS).map(user) {
+                server.run::<()>(&["ACL", "SETUSER", &user, "on", ">sesame", "~*", "&*", "+@all"]);
+            }
+        }
+        Self { viewer: servers.builder("").build().unwrap(), servers }
     }
 
+    /// A builder for a `LockClient` whose connections are never killed.
     pub(crate) fn builder(&self) -> LockClientBuilder {
-        self.servers.builder()
+        self.servers.builder("")
+    }
+
+    /// A builder for the `LockClient` with this number in its round. On Redis, each has a user of its own,
+    /// so that a kill strikes a known `LockClient`.
+    pub(crate) fn builder_of(&self, client: usize) -> LockClientBuilder {
+        self.servers.builder(&format!("{}:sesame@", user(client)))
     }
 
     pub(crate) fn is_in_memory(&self) -> bool {
@@ -70,10 +82,12 @@ impl Store {
         !self.servers.redis_primaries().is_empty()
     }
 
-    /// Kills either the subscribed connections of one server, or its other connections.
-    pub(crate) fn kill_connections(&self) {
+    /// Kills either the subscribed connections of `client` to one server, or its other connections.
+    /// Returns how many there were.
+    pub(crate) fn kill_connections(&self, client: usize) -> u64 {
         let server = fastrand::choice(self.servers.redis_primaries()).unwrap();
-        server.run::<u64>(&["CLIENT", "KILL", "TYPE", if one_in(3) { "pubsub" } else { "normal" }]);
+        let kind = if one_in(3) { "pubsub" } else { "normal" };
+        server.run(&["CLIENT", "KILL", "USER", &user(client), "TYPE", kind])
     }
 
     /// Describes each of `keys` that has a holder, or that cannot be read.
@@ -88,15 +102,16 @@ impl Store {
 
 impl Servers {
     /// All times are long, so that no timer stands in for a lost wake-up or a lost release.
-    fn builder(&self) -> LockClientBuilder {
+    fn builder(&self, redis_login: &str) -> LockClientBuilder {
         let at = |url: String| {
             LockClient::builder().url(&url).connect_timeout(ms(20_000)).response_timeout(ms(20_000))
         };
+        let redis_at = |url: String| at(url.replacen("://", &format!("://{redis_login}"), 1));
         let builder = match self {
             Self::Memory(store) => LockClient::builder().memory_store(store.clone()),
-            Self::Redis(server) => at(server.url()),
-            Self::Cluster(cluster) => at(cluster.url()),
-            Self::Sentinel(setup) => at(setup.url()),
+            Self::Redis(server) => redis_at(server.url()),
+            Self::Cluster(cluster) => redis_at(cluster.url()),
+            Self::Sentinel(setup) => redis_at(setup.url()),
             Self::Postgres(server) => at(server.url_by(&server.addresses())),
         };
         builder
@@ -115,3 +130,10 @@ impl Servers {
         }
     }
 }
+
+fn user(client: usize) -> String {
+    format!("client{client}")
+}
+
+/// The most `LockClient`s that take locks in a round.
+pub(crate) const CLIENTS: usize = 3;
