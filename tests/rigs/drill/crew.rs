@@ -63,6 +63,7 @@ impl<'a> Crew<'a> {
     pub(crate) fn begin(&mut self, fault: &Fault) -> Result<()> {
         let from = clock::now();
         self.witness.judge().fault_begins(fault.kind, from);
+        self.witness.judge().causes.fault_begins(fault, from);
         match fault.kind {
             Kind::Kill => self.each(fault, Self::kill)?,
             Kind::Freeze => self.each(fault, Self::freeze)?,
@@ -119,6 +120,7 @@ impl<'a> Crew<'a> {
             kind if kind.is_on_network() => self.each_proxy(fault, Proxy::heal),
             _ => self.store.end(fault)?,
         }
+        self.witness.judge().causes.fault_ends(fault, clock::now());
         Ok(())
     }
 

@@ -223,7 +223,7 @@ impl Kind {
 }
 
 /// One fault of the schedule.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Fault {
     pub(crate) kind: Kind,
     /// The process that it strikes; `None` for all.

@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;
 
+use crate::causes::{Causes, Failure};
 use crate::clock::{Moment, between, nanos};
 use crate::critical_sections::{Body, Key, Loss, Stretch, lowest};
 use crate::fault::Kind;
@@ -29,10 +30,13 @@ pub(crate) struct Judge {
     losses: Vec<Loss>,
     period: Option<Kind>,
     completed_by_process: HashMap<u32, Moment>,
+    pub(crate) causes: Causes,
     pub(crate) tallies: BTreeMap<Option<Kind>, Tally>,
     pub(crate) outcomes: BTreeMap<Outcome, u64>,
     /// Ticks that count as frozen because the machine, not a fault, stalled their thread.
     pub(crate) held_up: u64,
+    /// Failures whose only cause is a stall of the machine.
+    pub(crate) failed_in_stalls: usize,
     /// The violations found.
     pub(crate) findings: Vec<String>,
 }
@@ -118,7 +122,31 @@ impl Judge {
                 }
             }
             What::Ended(outcome) => self.end(number, call, at, outcome),
+            What::Failed(outcome, room, error) => {
+                let when = Stretch { from: self.calls.get(&call).copied().unwrap_or(at), to: at };
+                self.causes.failures.push(Failure {
+                    call,
+                    key: number,
+                    room,
+                    when,
+                    outcome,
+                    error,
+                });
+            }
             What::Hangs => self.find(at, &format!("call {call} on key {number} hangs")),
+        }
+    }
+
+    /// Finds the failures that have no cause. This comes last, since a stall is known only afterwards.
+    pub(crate) fn demand_causes(&mut self) {
+        let failures = self.causes.without_fault();
+        let (in_stalls, needless): (Vec<_>, Vec<_>) =
+            failures.partition(|failure| self.causes.is_in_a_stall(failure));
+        self.failed_in_stalls = in_stalls.len();
+        for Failure { call, key, when, error, .. } in needless {
+            let seconds = between(self.origin, when.to).as_secs_f64();
+            let text = format!("call {call} on key {key} failed without a cause: {error}");
+            self.findings.push(format!("{seconds:.1} s: {text}"));
         }
     }
 
@@ -474,6 +502,18 @@ mod tests {
 
     fn most(judge: &Judge) -> usize {
         judge.tallies.values().flat_map(|tally| tally.at_once.values()).copied().max().unwrap_or(0)
+    }
+
+    #[test]
+    fn failure_without_a_cause_is_found_with_its_error() {
+        let mut judge = Judge::default();
+        tell(&mut judge, A, 1, What::Began);
+        judge.hear("0 0 1 0 2000000 0 0 1 failed backend 1 lock request failed".parse().unwrap());
+
+        judge.demand_causes();
+
+        let text = "0.0 s: call 0.0.1 on key 0 failed without a cause: lock request failed";
+        assert_eq!(judge.findings, [text]);
     }
 
     #[test]

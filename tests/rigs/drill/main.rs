@@ -33,6 +33,8 @@
 //! - no poll of a body began after its local deadline;
 //! - the fenced store took no stale write, and each token was higher than all that were drawn before
 //!   it was asked for;
+//! - each failed call and each lost lock had a cause: a fault that can harm locks struck that process or
+//!   that key near that time, or the machine itself stalled;
 //! - nothing hung, no refusal came much later than `wait`, everybody worked again soon after each
 //!   fault, and at the end nothing was left in Redis but queues that expire within 15 seconds.
 //!
@@ -61,6 +63,7 @@ use std::process::{Command, ExitCode};
 
 use crate::plan::Plan;
 
+mod causes;
 mod clock;
 mod crew;
 mod critical_sections;

@@ -3,6 +3,8 @@
 use std::fmt;
 use std::str::FromStr;
 
+use distlock::{LockError, LockErrorKind};
+
 use crate::clock::Moment;
 use crate::room::Room;
 
@@ -44,6 +46,8 @@ pub(crate) enum What {
     Ended(Outcome),
     /// The body began, with this owner and holder limit.
     Entered(String, Room),
+    /// The call, or a request of its body, returned this error. It had this holder limit.
+    Failed(Outcome, Room, String),
     /// The call takes far longer than its bounds allow.
     Hangs,
     /// The body came to its end.
@@ -88,6 +92,17 @@ impl Outcome {
         Self::Late,
         Self::Unexpected,
     ];
+
+    pub(crate) fn of(error: &LockError) -> Self {
+        match error.kind() {
+            LockErrorKind::Lost { .. } => Self::Lost,
+            LockErrorKind::Timeout if error.is_busy() => Self::Busy,
+            // Without other callers, a wait ends only because the store has not answered.
+            LockErrorKind::Backend | LockErrorKind::Timeout => Self::Backend,
+            LockErrorKind::ForeignValue => Self::Foreign,
+            _ => Self::Unexpected,
+        }
+    }
 }
 
 impl fmt::Display for Outcome {
@@ -124,6 +139,9 @@ impl fmt::Display for Report {
             What::Drew(token) => write!(f, "{head} drew {token}"),
             What::Ended(outcome) => write!(f, "{head} ended {outcome}"),
             What::Entered(owner, room) => write!(f, "{head} entered {owner} {room}"),
+            What::Failed(outcome, room, error) => {
+                write!(f, "{head} failed {outcome} {room} {error}")
+            }
             What::Hangs => write!(f, "{head} hangs"),
             What::Returned => write!(f, "{head} returned"),
             What::Ticked => write!(f, "{head} ticked"),
@@ -145,14 +163,16 @@ impl FromStr for Report {
         let (key, at) = (small(next()?)?, next()?);
         let poll = Poll { begun: next()?, stalled: next()?, valid: next()? == 1 };
         let (word, rest) = (words.next().ok_or(())?, words.next().unwrap_or_default());
+        let outcome = || Outcome::ALL.iter().copied().find(|it| it.to_string() == rest).ok_or(());
         let what = match word {
             "began" => What::Began,
             "drew" => What::Drew(rest.parse().map_err(|_| ())?),
-            "ended" => {
-                let outcome = Outcome::ALL.iter().find(|outcome| outcome.to_string() == rest);
-                What::Ended(*outcome.ok_or(())?)
-            }
+            "ended" => What::Ended(outcome()?),
             "entered" => What::Entered(rest.to_owned(), words.next().ok_or(())?.parse()?),
+            "failed" => {
+                let room = words.next().ok_or(())?.parse()?;
+                What::Failed(outcome()?, room, words.collect::<Vec<_>>().join(" "))
+            }
             "hangs" => What::Hangs,
             "returned" => What::Returned,
             "ticked" => What::Ticked,

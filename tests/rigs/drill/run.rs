@@ -43,6 +43,7 @@ pub(crate) fn run(plan: &Plan, program: &dyn Fn() -> Command) -> Result<bool> {
         let text = format!("keys are left in the store: {}", left_behind.join(", "));
         run.crew.witness.judge().find(clock::now(), &text);
     }
+    run.crew.witness.judge().demand_causes();
     run.clear_line();
     Ok(table::show(&run.crew.witness.judge(), plan, run.start.elapsed()))
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::clock::between;
 use crate::fault::Kind;
 use crate::judge::Judge;
 use crate::plan::Plan;
@@ -59,6 +60,14 @@ pub(crate) fn show(judge: &Judge, plan: &Plan, took: Duration) -> bool {
         println!(
             "  {} of the ticks in freezes come from threads that the machine itself held up",
             judge.held_up
+        );
+    }
+    let stalled: Duration = judge.causes.stalls.iter().map(|it| between(it.from, it.to)).sum();
+    if !stalled.is_zero() {
+        println!(
+            "  the machine itself stalled for {:.1} s, which is the only cause of {} failures",
+            stalled.as_secs_f64(),
+            judge.failed_in_stalls
         );
     }
     for finding in judge.findings.iter().take(SHOWN) {

@@ -10,7 +10,7 @@ use distlock::{HeldLock, LockClient, LockError, LockKey, distributed_lock, lock_
 
 use crate::clock::{self, Moment};
 use crate::plan::{SHORTER_LEASE, WAIT};
-use crate::report::{Call, Poll, Report, What};
+use crate::report::{Call, Outcome, Poll, Report, What};
 use crate::room::Room;
 use crate::store::Profile;
 
@@ -150,7 +150,10 @@ impl Section {
             Token::Wanted => match held.fencing_token().await {
                 Ok(token) => Some(inside.drew(token.get())),
                 // Lost, or no answer: nothing may be written.
-                Err(_) => return inside.leave(),
+                Err(error) => {
+                    self.failed(&error);
+                    return inside.leave();
+                }
             },
         };
         for _ in 0..self.steps() {
@@ -169,7 +172,10 @@ impl Section {
             Token::None => None,
             Token::Wanted => match held.fencing_token().await {
                 Ok(token) => Some(inside.drew(token.get())),
-                Err(_) => return,
+                Err(error) => {
+                    self.failed(&error);
+                    return;
+                }
             },
         };
         for _ in 0..self.steps() {
@@ -222,6 +228,15 @@ impl Section {
             Length::Long => fastrand::u64(8..16),
         };
         tokio::time::sleep(Duration::from_millis(milliseconds)).await;
+    }
+
+    /// Reports `error` unless other callers are its cause, and returns its outcome.
+    pub(crate) fn failed(&self, error: &LockError) -> Outcome {
+        let outcome = Outcome::of(error);
+        if outcome != Outcome::Busy {
+            self.tell(What::Failed(outcome, self.room, error.to_string().replace('\n', " ")));
+        }
+        outcome
     }
 
     pub(crate) fn tell(&self, what: What) {

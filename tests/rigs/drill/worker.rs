@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
-use distlock::{LockClient, LockErrorKind};
+use distlock::LockClient;
 
 use crate::plan::WAIT;
 use crate::report::{Call, Outcome, Report, What};
@@ -158,22 +158,15 @@ impl Worker {
             Err(_) => Outcome::GaveUp,
             Ok(Ok(Some(()))) => Outcome::Done,
             Ok(Ok(None)) => Outcome::Busy,
-            Ok(Err(error)) => match error.kind() {
-                LockErrorKind::Lost { .. } => Outcome::Lost,
-                LockErrorKind::Backend | LockErrorKind::Timeout if took > WAIT + SLACK => {
+            Ok(Err(error)) => match section.failed(&error) {
+                Outcome::Backend | Outcome::Busy if took > WAIT + SLACK => {
                     eprintln!(
                         "{style:?}, {:?}, {length:?}, refused after {took:?}: {error}",
                         section.room
                     );
                     Outcome::Late
                 }
-                LockErrorKind::Timeout => Outcome::Busy,
-                LockErrorKind::Backend => Outcome::Backend,
-                LockErrorKind::ForeignValue => Outcome::Foreign,
-                _ => {
-                    eprintln!("{style:?}, {:?}, {length:?}: {error}", section.room);
-                    Outcome::Unexpected
-                }
+                outcome => outcome,
             },
         };
         section.tell(What::Ended(outcome));
