@@ -5,6 +5,7 @@ use std::time::Duration;
 use distlock::LockClient;
 use testkit::{Proxy, eventually};
 use tokio::runtime::Runtime;
+use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use crate::access::renewal_connection::{Scene, runtime};
@@ -32,19 +33,23 @@ on_each_store!(redis, quorum, postgres, mysql, etcd, zookeeper);
 fn is_undone_on_a_blocked_runtime(scene: &Scene) {
     let (busy, blocked) = (Runtime::new().unwrap(), runtime());
     let locks = busy.block_on(scene.builder().wait(LONG).connect()).unwrap();
+    let mut callers = JoinSet::new();
     for number in 0..20 {
         let locks = locks.clone();
-        busy.spawn(async move {
+        let caller = async move {
             sleep(ms(17 * number)).await;
-            while locks.on(&format!("busy:{number}")).run(async |_| ()).await.is_ok() {
+            loop {
+                locks.on(&format!("busy:{number}")).run(async |_| ()).await.unwrap();
                 sleep(ms(50)).await;
             }
-        });
+        };
+        callers.spawn_on(caller, busy.handle());
     }
 
     blocked.block_on(abandon(scene, &locks, "blocked"));
 
     expect_free(scene, "blocked");
+    assert!(callers.try_join_next().is_none(), "a call on the other runtime has failed");
 }
 
 fn is_undone_after_its_runtime_has_ended(scene: &Scene) {

@@ -472,7 +472,9 @@ async fn short_calls_dropped_around_the_reply_leave_no_renewal() {
                 for round in 0..250_u64 {
                     let call = client.on(&key).run(|_| tokio::task::yield_now());
                     let limit = Duration::from_micros(round * 37 % 1_500);
-                    let _ = tokio::time::timeout(limit, call).await;
+                    if let Ok(outcome) = tokio::time::timeout(limit, call).await {
+                        outcome.unwrap();
+                    }
                 }
             })
         })

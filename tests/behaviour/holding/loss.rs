@@ -199,8 +199,9 @@ async fn loss_that_extend_finds_frees_the_key_for_its_own_process(store: Store) 
     store.remove(&key).await;
 
     // A store that keeps its locks open, or watches them, finds the loss by itself.
-    if lost.extend(LEASE).await.is_ok() {
-        stopped(lost.lost()).await;
+    match lost.extend(LEASE).await {
+        Ok(()) => _ = stopped(lost.lost()).await,
+        Err(error) => assert_eq!(error.kind(), LOST, "{error}"),
     }
 
     let is_free = async || client.on(&key).try_acquire().await.unwrap().is_some();

@@ -59,7 +59,10 @@ impl Shop {
         for client in self.instances.iter().cycle().take(40) {
             let next = Instant::now() + ms(377);
             let sale = client.on("item:1").wait(ms(300)).run(|_| sleep(SALE));
-            sold += usize::from(sale.await.is_ok());
+            match sale.await {
+                Ok(()) => sold += 1,
+                Err(error) => assert_eq!(error.kind(), LockErrorKind::Timeout, "{error}"),
+            }
             tokio::time::sleep_until(next).await;
         }
         assert!(self.customers.try_join_next().is_none(), "a customer has panicked");

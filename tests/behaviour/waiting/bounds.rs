@@ -48,10 +48,7 @@ async fn wait_is_a_hard_bound(store: Store) {
 
         let took = start.elapsed();
         let error = outcome.unwrap_err();
-        // On a busy machine the store may not have answered in so short a time.
-        let unanswered = error.kind() == LockErrorKind::Backend
-            && wait < bound(&store, Duration::ZERO, ANSWERED);
-        assert!(unanswered || error.kind() == LockErrorKind::Timeout, "{error}");
+        assert_eq!(error.kind(), LockErrorKind::Timeout, "{error}");
         assert!(took >= wait && took <= wait + slack(&store), "{took:?} for {wait:?}");
     }
     assert_eq!(inside.total(), 0, "no body without the lock");
@@ -139,11 +136,7 @@ async fn time_out_and_grant_at_the_same_moment_leave_nothing(store: Store) {
 
         match outcome {
             Ok(guard) => guard.release().await.unwrap(),
-            // On a busy machine the store may not have answered in so short a time.
-            Err(error) => assert!(
-                matches!(error.kind(), LockErrorKind::Timeout | LockErrorKind::Backend),
-                "{error}"
-            ),
+            Err(error) => assert_eq!(error.kind(), LockErrorKind::Timeout, "{error}"),
         }
         freed(&store, &key).await;
     }

@@ -9,7 +9,7 @@ use axum::body::Body;
 use axum::routing::get;
 use distlock::layer::{Deadline, FinishLayer, LockLayer};
 use distlock::testing::MemoryStore;
-use distlock::{LockClient, LockError, LockKey, LockRequest};
+use distlock::{LockClient, LockError, LockErrorKind, LockKey, LockRequest};
 use futures_util::future::try_join_all;
 use http::Request;
 use tokio::time::{Instant, sleep, timeout};
@@ -183,7 +183,11 @@ async fn sell(request: LockRequest) -> Result<Instant, LockError> {
         sleep(BODY).await;
         begun_at
     };
-    request.run(body).await
+    let outcome = request.run(body).await;
+    outcome.inspect_err(|error| {
+        let is_overload = matches!(error.kind(), LockErrorKind::QueueFull | LockErrorKind::Timeout);
+        assert!(is_overload, "{error}");
+    })
 }
 
 async fn buy(request: LockRequest) -> Option<Instant> {

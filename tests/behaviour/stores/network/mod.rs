@@ -13,8 +13,8 @@ mod slow_replies;
 
 use std::time::Duration;
 
-use distlock::LockClient;
 use distlock::settings::LockClientBuilder;
+use distlock::{LockClient, LockError};
 use redis::AsyncCommands;
 use testkit::{Proxy, RedisServer, eventually, patient, unique_key};
 use tokio::time::Instant;
@@ -92,4 +92,11 @@ impl Scene {
     async fn freed(&self) {
         eventually("the key is free", SOON, async || self.owner().await.is_none()).await;
     }
+}
+
+/// Asserts that a call has failed because its grant came too late for its short lease.
+#[track_caller]
+fn assert_late_grant(error: &LockError) {
+    let says = |text| error.to_string().contains(text);
+    assert!(says("lease too short") || says("gone before it could be confirmed"), "{error}");
 }

@@ -8,7 +8,7 @@ use testkit::{eventually, scripts, woken_within};
 use tokio::runtime::Builder;
 use tokio::time::Instant;
 
-use super::{RESPONSE, Scene};
+use super::{RESPONSE, Scene, assert_late_grant};
 use crate::common::{Inside, LONG, LockText, PAST_ONE_LEASE, RENEWED, SLACK, SOON, ms, renews};
 
 /// Runs a body for `last` under `lease` while a rival keeps trying for the lock. Returns whether
@@ -20,7 +20,7 @@ async fn survives(scene: &Scene, client: &LockClient, lease: Duration, last: Dur
         let inside = inside.clone();
         async move {
             loop {
-                if let Ok(Some(guard)) = rival.on(&key).try_acquire().await {
+                if let Some(guard) = rival.on(&key).try_acquire().await.unwrap() {
                     let _visit = inside.enter();
                     guard.release().await.unwrap();
                 }
@@ -33,6 +33,7 @@ async fn survives(scene: &Scene, client: &LockClient, lease: Duration, last: Dur
         tokio::time::sleep(last).await;
     });
     let outcome = call.await;
+    assert!(!rivals.is_finished(), "a call that bypasses the proxy has failed");
     rivals.abort();
     let survived = outcome.is_ok();
     match outcome {
@@ -121,8 +122,9 @@ async fn lease_too_short_for_its_renewal_does_not_cost_the_others_their_connecti
 
     // On a busy machine the first answers may come too late for so short a lease.
     let short = loop {
-        if let Ok(guard) = client.on("short").lease(trip * 16 / 5).wait(LONG).acquire().await {
-            break guard;
+        match client.on("short").lease(trip * 16 / 5).wait(LONG).acquire().await {
+            Ok(guard) => break guard,
+            Err(error) => assert_late_grant(&error),
         }
     };
     woken_within(LONG, short.lost()).await.expect("no renewal is in time");

@@ -181,9 +181,12 @@ async fn try_that_is_never_polled_again_is_in_nobodys_way() {
         assert!(start.elapsed() < WOKEN, "held: {held}: {:?}", start.elapsed());
         assert!(client.on(&scene.key).try_acquire().await.unwrap().is_some());
         // When polled again, the forgotten call either gets the lock or learns that it is too late.
-        if let Ok(guard) = forgotten.await {
-            assert_eq!(scene.owner().await.as_deref(), Some(guard.owner()));
-            guard.release().await.unwrap();
+        match forgotten.await {
+            Ok(guard) => {
+                assert_eq!(scene.owner().await.as_deref(), Some(guard.owner()));
+                guard.release().await.unwrap();
+            }
+            Err(error) => super::assert_late_grant(&error),
         }
         scene.freed().await;
     }

@@ -17,7 +17,7 @@ fn end_sessions(server: &PostgresServer, database: &str) {
     postgres_query(&server.url("postgres"), &end);
 }
 
-/// Whether `key` is held, once a server answers that.
+/// Whether `key` is held, once a server answers that. For a `LockClient` whose session was ended.
 async fn is_busy(locks: &LockClient, key: &str) -> bool {
     let mut outcome = None;
     eventually("a server answers", LONG, async || {
@@ -59,7 +59,8 @@ async fn a_host_that_is_made_read_only_is_left_for_the_other() {
         let _other = beside.on("k").lease(LONG).wait(LONG).acquire().await.unwrap();
 
         assert!(is_busy(&running, "k").await, "{scope} {host}");
-        assert!(is_busy(&client(&url).await, "k").await, "{scope} {host}");
+        let new = client(&url).await;
+        assert!(new.on("k").try_acquire().await.unwrap().is_none(), "{scope} {host}");
         eventually("the holder learns of the loss", LONG, async || {
             held.extend(LONG).await.is_err() && held.is_lost()
         })
@@ -100,7 +101,7 @@ async fn an_only_host_is_refused_if_it_becomes_read_only_but_not_if_it_always_wa
         end_sessions(&server, &database);
     };
     let running = client(&url).await;
-    assert!(!is_busy(&running, "before").await);
+    assert!(running.on("before").try_acquire().await.unwrap().is_some());
 
     set("on");
     let strict = patient(format!("{url}?target_session_attrs=read-write")).build().unwrap();
@@ -111,7 +112,7 @@ async fn an_only_host_is_refused_if_it_becomes_read_only_but_not_if_it_always_wa
         })
         .await;
     }
-    assert!(!is_busy(&client(&url).await, "always").await);
+    assert!(client(&url).await.on("always").try_acquire().await.unwrap().is_some());
 
     set("off");
     assert!(!is_busy(&running, "after").await);

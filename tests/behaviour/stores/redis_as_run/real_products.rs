@@ -31,9 +31,7 @@ async fn bodies_never_overlap(url: &str) {
                     };
                     if let Err(error) = locks.on(&format!("stock:{key}")).wait(wait).run(body).await
                     {
-                        // On a busy machine, such a short wait may end before the first reply.
-                        let is_late = error.kind() == LockErrorKind::Timeout
-                            || error.kind() == LockErrorKind::Backend && error.is_retryable();
+                        let is_late = error.kind() == LockErrorKind::Timeout;
                         assert!(is_late && !error.to_string().contains("unexpected"), "{error}");
                     }
                 }

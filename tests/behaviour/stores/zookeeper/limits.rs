@@ -64,7 +64,10 @@ async fn neither_released_keys_nor_refused_sessions_pile_up() {
             waiting.abort();
         }
         guard.release().await.unwrap();
-        drop(waiting.await);
+        match waiting.await {
+            Ok(outcome) => drop(outcome.unwrap()),
+            Err(error) => assert!(error.is_cancelled(), "{error}"),
+        }
         super::nodes(&server, 0).await;
     }
     eventually("the nodes of the keys are gone", SOON / 3, async || nodes() == before).await;
