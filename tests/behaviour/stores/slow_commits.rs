@@ -36,8 +36,8 @@ macro_rules! on_each_database {
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
             #[ignore = "needs an idle machine"]
             async fn locked_rows_harm_only_their_own_holds() {
-                loses_only_locked_rows($database, $options, 1).await;
-                loses_only_locked_rows($database, $options, 40).await;
+                loses_only_locked_rows($database, $options, 1, [3, 1, 6]).await;
+                loses_only_locked_rows($database, $options, 40, [3, 2, 6]).await;
             }
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -74,8 +74,17 @@ async fn keeps_locks(database: Database, options: LockOptions, commit_ms: u32, s
 }
 
 /// Of 50 holds, somebody keeps the rows of the first `count` locked.
-async fn loses_only_locked_rows(database: Database, options: LockOptions, count: usize) {
-    let guards = fifty_holds(&database, options, [3, 1, 6]).await;
+///
+/// The renewals find these rows one after the other. Each costs a wait of 5 ms, and behind a pooler also
+/// a round trip. With 40 rows, that can take longer than the 650 ms that a lease of one second leaves
+/// for a renewal.
+async fn loses_only_locked_rows(
+    database: Database,
+    options: LockOptions,
+    count: usize,
+    leases: [u64; 3],
+) {
+    let guards = fifty_holds(&database, options, leases).await;
     let lock_rows: String = (0..count).map(|at| database.lock_row(&key(at))).collect();
 
     database.run_and_stay(&format!("BEGIN; {lock_rows}"), ms(10_000)).await;
