@@ -357,6 +357,7 @@ async fn waiters_that_are_gone_do_not_delay_the_next_caller() {
     let mut players = [play.start(&server, &witness), play.start(&server, &witness)];
     for player in &players {
         witness.wait_for_body(player.id(), 8);
+        assert_eq!(witness.count_of(&format!("{}:Backend", player.id())), 0, "Redis is healthy");
     }
     players.iter_mut().for_each(Process::kill);
     let start = Instant::now();

@@ -268,8 +268,12 @@ async fn critical_sections_never_overlap_while_nodes_come_and_go() {
                     assert!(is_alone || held.is_lost(), "two holders");
                     tokio::time::sleep(ms(5)).await;
                 });
-                // Errors are expected here; only an overlap fails the test.
-                drop(call.await);
+                // Two nodes are down or returning at all times. They may be the ones that have the lock, or
+                // that would decide a split vote.
+                if let Err(error) = call.await {
+                    let is_lost = matches!(error.kind(), LockErrorKind::Lost { .. });
+                    assert!(is_lost || error.is_retryable(), "{error}");
+                }
             }
         });
     }

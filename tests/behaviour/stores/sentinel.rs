@@ -1,7 +1,7 @@
 //! A service under sentinels: masters that die, that are replaced, and that are not found.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use distlock::settings::{LockClientBuilder, LockOptions};
@@ -65,18 +65,24 @@ async fn failover_is_followed(fail_over: fn(&SentinelSetup) -> u16) {
         async move { waits.on(&contended).wait(2 * FAILOVER).acquire().await }
     });
     let passes = Arc::new(AtomicUsize::new(0));
+    let is_failing_over = Arc::new(AtomicBool::new(false));
     let busy = tokio::spawn({
         let (holds, key, passes) = (holds.clone(), unique_key("busy"), Arc::clone(&passes));
+        let is_failing_over = Arc::clone(&is_failing_over);
         async move {
             loop {
                 let call = holds.on(&key).run(async |_| tokio::time::sleep(ms(2)).await);
-                passes.fetch_add(usize::from(call.await.is_ok()), Ordering::Relaxed);
+                match call.await {
+                    Ok(()) => _ = passes.fetch_add(1, Ordering::Relaxed),
+                    Err(error) => assert!(is_failing_over.load(Ordering::SeqCst), "{error}"),
+                }
             }
         }
     });
     crate::common::queued_at(server_on(&setup, former), &contended, 1).await;
     replicated(server_on(&setup, former)).await;
 
+    is_failing_over.store(true, Ordering::SeqCst);
     assert_eq!(with(&setup, fail_over).await, former);
     let start = Instant::now();
     let master = with(&setup, move |setup| setup.wait_for_master(Some(former)).port()).await;
