@@ -9,6 +9,7 @@ mod database;
 mod etcd;
 #[cfg(target_os = "linux")]
 mod file;
+mod healthy;
 mod memory_faults;
 #[cfg(feature = "mysql")]
 pub(crate) mod mysql;

@@ -1,7 +1,7 @@
 //! Real products that speak Redis's protocol. `tests/install-server` provides them.
 
 use std::fs;
-use std::net::{Ipv4Addr, TcpStream};
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::LazyLock;
@@ -69,6 +69,10 @@ impl CompatibleServer {
         format!("redis://127.0.0.1:{}/", self.port)
     }
 
+    pub fn address(&self) -> SocketAddr {
+        (Ipv4Addr::LOCALHOST, self.port).into()
+    }
+
     /// The servers behind a proxy.
     pub fn shards(&self) -> &[RedisServer] {
         &self.shards
@@ -77,7 +81,7 @@ impl CompatibleServer {
     /// Runs a command, on a new connection.
     #[track_caller]
     pub fn run<T: FromRedisValue>(&self, words: &[&str]) -> T {
-        let reply = query((Ipv4Addr::LOCALHOST, self.port).into(), None, words, START_LIMIT)
+        let reply = query(self.address(), None, words, START_LIMIT)
             .and_then(|reply| Ok(redis::from_redis_value(reply.extract_error()?)?));
         reply.unwrap_or_else(|error| panic!("{words:?}: {error}"))
     }

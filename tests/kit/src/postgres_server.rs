@@ -1,5 +1,6 @@
 //! A PostgreSQL server for tests, and poolers in front of it.
 
+use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{self, Child, Command, Stdio};
@@ -13,6 +14,7 @@ use tokio_postgres::{NoTls, SimpleQueryMessage, SimpleQueryRow};
 
 use super::eventually::eventually_blocking;
 use super::machine::{remove_variables, server_command};
+use super::port::free_port;
 #[cfg(not(feature = "postgres"))]
 use super::without_drivers::postgres::SimpleQueryRow;
 #[cfg(not(feature = "postgres"))]
@@ -134,13 +136,26 @@ impl PostgresServer {
     /// so many `sessions` for each database. It ends with the process.
     pub fn url_through_pooler(&self, database: &str, sessions: usize) -> String {
         self.pooler.call_once(|| {
-            at_exit::stop(&start_pooler(&self.folder, sessions), "KILL", &self.folder);
+            let listen = format!("listen_port={POOLER_PORT}");
+            at_exit::stop(&start_pooler(&self.folder, &listen, sessions), "KILL", &self.folder);
         });
         let url = self.url_at(POOLER_PORT, database);
         eventually_blocking("the pooler answers", START_LIMIT, || {
             try_query(&url, "SELECT 1").is_ok()
         });
         url
+    }
+
+    /// Starts this server's only pooler on a TCP port, and returns its address. The server must be from
+    /// [`start`](Self::start). The pooler ends with the process.
+    pub fn start_pooler_on_tcp(&self) -> SocketAddr {
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()));
+        let listen = format!("listen_addr={}\nlisten_port={}", address.ip(), address.port());
+        at_exit::stop(&start_pooler(&self.folder, &listen, POOLED_SESSIONS), "KILL", &self.folder);
+        eventually_blocking("the pooler answers", START_LIMIT, || {
+            try_query(&format!("postgres://postgres@{address}/postgres"), "SELECT 1").is_ok()
+        });
+        address
     }
 
     /// The URL of a database on the [shared](Self::shared) server, through Pgpool-II. The first call
@@ -201,13 +216,14 @@ fn run(folder: &Path, settings: &[String]) -> Child {
     log_to(&mut server, &folder.join("log")).spawn().unwrap()
 }
 
-fn start_pooler(folder: &Path, sessions: usize) -> Child {
+/// `listen` has the settings that say where the pooler listens.
+fn start_pooler(folder: &Path, listen: &str, sessions: usize) -> Child {
     let settings = folder.join("pgbouncer.ini");
     let folder = folder.display();
     let text = format!(
-        "[databases]\n* = host={folder} user=postgres\n[pgbouncer]\nlisten_port={POOLER_PORT}\n\
+        "[databases]\n* = host={folder} user=postgres\n[pgbouncer]\n{listen}\n\
          unix_socket_dir={folder}\nauth_type=any\npool_mode=transaction\nmax_client_conn=1000\n\
-         default_pool_size={sessions}\n"
+         default_pool_size={sessions}\nadmin_users=postgres\n"
     );
     fs::write(&settings, text).unwrap();
     let mut pooler = as_postgres(Path::new("pgbouncer"));
