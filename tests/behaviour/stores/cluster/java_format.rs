@@ -88,6 +88,21 @@ async fn slot_moves_under_load() {
 
 #[tokio::test]
 #[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
+async fn release_on_the_old_node_of_a_moving_slot_succeeds() {
+    let cluster = Cluster::start();
+    let key = cluster.key_at(0, "leaves");
+    let client = builder(&cluster).build().unwrap();
+    let guard = client.on(&key).acquire().await.unwrap();
+    let _migration = cluster.begin_to_move(&key, 0, 1);
+
+    guard.release().await.unwrap();
+
+    assert_eq!(client.stats().failed_releases, 0);
+    assert_eq!(cluster.server(0).run::<Vec<String>>(&["KEYS", &key]), [""; 0]);
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn key_that_java_could_not_release_is_refused() {
     let cluster = Cluster::shared();
     let client = builder(&cluster).build().unwrap();

@@ -4,7 +4,8 @@
 
 local FREE, HELD, FOREIGN = 0, 1, 2
 
--- Returns FREE, HELD or FOREIGN, or an error if the key cannot be read.
+-- Returns FREE, HELD or FOREIGN, or an error if the key cannot be read. With HELD, it also returns the
+-- number of fields.
 local function state_of(lock)
   local fields = redis.pcall('HLEN', lock)
   if type(fields) == 'table' then
@@ -14,13 +15,13 @@ local function state_of(lock)
     return FREE
   end
   if redis.call('PTTL', lock) ~= -1 then
-    return HELD
+    return HELD, fields
   end
   -- A hash without TTL is still a lock if a field is an owner: the next renewal restores the TTL.
   for _, field in ipairs(redis.call('HSCAN', lock, '0', 'COUNT', 4)[2]) do
     local id = string.match(field, '/(%x+)$')
     if id and #id == 32 or string.match(field, '^%x+%-%x+%-%x+%-%x+%-%x+:%d+$') then
-      return HELD
+      return HELD, fields
     end
   end
   return FOREIGN

@@ -23,7 +23,7 @@ local function tell()
   end
 end
 
-local state = state_of(lock)
+local state, fields = state_of(lock)
 if type(state) == 'table' then
   return string.find(state.err, 'WRONGTYPE ') and 4 or state
 elseif state == FOREIGN then
@@ -39,7 +39,8 @@ elseif state == FREE then
   tell()
   return 2
 end
-if redis.call('HDEL', lock, owner) == 0 or redis.call('EXISTS', lock) == 1 then
+-- The key is not read again: while its slot moves, a command on a deleted key is an error.
+if redis.call('HDEL', lock, owner) == 0 or fields > 1 then
   return 3
 end
 tell()
