@@ -5,7 +5,6 @@
 
 use std::pin::pin;
 
-use foldhash::HashMap;
 use redis::{Cmd, RedisError, RedisResult, Value};
 
 use super::state::RequestInFlight;
@@ -15,10 +14,6 @@ use crate::backend::redis::command::error;
 use crate::backend::redis::command::request::Request;
 use crate::backend::redis::command::script::Script;
 use crate::backend::redis::server::{Fact, Trust};
-use crate::util::mutex::Mutex;
-
-/// For each script's hash, the number of the request that last carried its text.
-pub(super) type SentScripts = Mutex<HashMap<&'static str, u64>>;
 
 impl Connection {
     /// Resends `request` if another form of it can avoid `error`. Otherwise fails with `error`.
