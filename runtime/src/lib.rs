@@ -52,7 +52,7 @@ mod util;
 #[doc(hidden)]
 pub mod __simulator {
     pub use crate::client::snapshot::ClientSnapshot;
-    pub use crate::util::simulated::{Action, Line, World, set_world};
+    pub use crate::util::simulated::{Action, Line, OwnerEvent, World, set_world};
     pub use crate::util::test_scope::end_drivers_with_this_thread;
 
     pub const MYSQL_SLOTS: u32 = crate::backend::slots::MYSQL_SLOTS;

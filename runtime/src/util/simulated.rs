@@ -38,6 +38,20 @@ pub trait World {
 
     /// Connects to a memory store. `closed` is called when the connection has ended.
     fn open_line(&self, closed: Action) -> BoxFuture<'static, io::Result<Arc<dyn Line>>>;
+
+    /// Learns what a client does with `owner` on its channels.
+    fn see_owner(&self, _owner: &Arc<str>, _event: OwnerEvent) {}
+}
+
+/// What happens to a request of an owner. A request begins with its first poll.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OwnerEvent {
+    /// A release begins.
+    ReleaseBegins,
+    /// A request begins that may give the owner the lock, or a place in its queue.
+    TakeBegins,
+    /// Such a request has ended, or was dropped.
+    TakeEnds,
 }
 
 /// A connection to a memory store.

@@ -7,12 +7,13 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::task::Waker;
 use std::time::Duration;
 
-use distlock::__simulator::{Action, Line, World, set_world};
+use distlock::__simulator::{Action, Line, OwnerEvent, World, set_world};
 use distlock::LockClient;
 use distlock::settings::LockClientBuilder;
 use distlock::testing::MemoryStore;
 use futures_util::future::BoxFuture;
 use redis::aio::AsyncStream;
+use simulator::ReleaseOrder;
 use tokio::runtime::Builder;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -80,6 +81,7 @@ struct State {
 /// Runs a test in paused time. Fails if it still runs after a day, which takes a moment.
 pub(crate) fn play<T>(test: impl AsyncFnOnce(Network) -> T) -> T {
     let runtime = Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();
+    let release_order = Rc::<RefCell<ReleaseOrder>>::default();
     let output = runtime.block_on(async {
         let start = Instant::now();
         let (faults, connections) = (Vec::new(), Vec::new());
@@ -96,7 +98,8 @@ pub(crate) fn play<T>(test: impl AsyncFnOnce(Network) -> T) -> T {
         let network =
             Network(Arc::new(Shared { store, other, state, sent, replied: Notify::new() }));
         let dice = fastrand::Rng::with_seed(0).into();
-        set_world(Some(Rc::new(Scripted { network: network.clone(), start, dice })));
+        let release_order = Rc::clone(&release_order);
+        set_world(Some(Rc::new(Scripted { network: network.clone(), start, dice, release_order })));
         tokio::select! {
             // The timer must not stand in for a missing wake-up of the test.
             biased;
@@ -104,6 +107,7 @@ pub(crate) fn play<T>(test: impl AsyncFnOnce(Network) -> T) -> T {
             output = test(network) => output,
         }
     });
+    assert_eq!(release_order.borrow().breach(), None);
     drop(runtime);
     set_world(None);
     output
@@ -247,6 +251,7 @@ struct Scripted {
     network: Network,
     start: Instant,
     dice: RefCell<fastrand::Rng>,
+    release_order: Rc<RefCell<ReleaseOrder>>,
 }
 
 impl World for Scripted {
@@ -289,5 +294,9 @@ impl World for Scripted {
             network.state().connections.push(Arc::downgrade(&connection));
             Ok(connection as Arc<dyn Line>)
         })
+    }
+
+    fn see_owner(&self, owner: &Arc<str>, event: OwnerEvent) {
+        self.release_order.borrow_mut().see(owner, event);
     }
 }

@@ -26,6 +26,7 @@ mod mutants;
 mod nesting;
 mod network;
 mod plan;
+mod release_order;
 mod socket;
 mod steps;
 mod store;
@@ -40,6 +41,7 @@ pub use self::liveness::recovery::check_recovery;
 pub use self::liveness::sale::{Call, Calls, Sale, SaleReport, Trouble};
 pub use self::liveness::shutdown::check_shutdown;
 pub use self::mutants::{Mutant, explained_mutants, script_mutants};
+pub use self::release_order::ReleaseOrder;
 pub use self::store::{Rewrite, StoreKind};
 use self::world::Simulation;
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
 
-use distlock::__simulator::{Action, ClientSnapshot, Line, World, set_world};
+use distlock::__simulator::{Action, ClientSnapshot, Line, OwnerEvent, World, set_world};
 use distlock::settings::LockClientBuilder;
 use distlock::{LockClient, LockGuard};
 use futures_util::FutureExt;
@@ -23,6 +23,7 @@ use crate::judge::{Judge, Rule};
 use crate::liveness::failed_waiter;
 use crate::network::Network;
 use crate::plan::{Dice, Plan};
+use crate::release_order::ReleaseOrder;
 use crate::store::Store;
 use crate::tasks::{Tasks, Thread};
 use crate::{Breach, Report, Run, Scenario, line, socket, users};
@@ -49,6 +50,7 @@ pub(crate) struct Simulation {
     pub(crate) longest_idle: Cell<Duration>,
     /// Each unfinished task of a user has a clone of its process's entry.
     users: Vec<Rc<()>>,
+    release_order: RefCell<ReleaseOrder>,
     start: Instant,
     /// The time of the step that is being taken.
     now: Cell<Duration>,
@@ -97,6 +99,7 @@ impl Simulation {
             guards_of_dead: RefCell::default(),
             longest_idle: Cell::default(),
             users: (0..plan.processes).map(|_| Rc::default()).collect(),
+            release_order: RefCell::default(),
             start: Instant::now(),
             now: Cell::default(),
             breach: RefCell::default(),
@@ -232,6 +235,14 @@ impl World for Simulation {
 
     fn open_line(&self, closed: Action) -> BoxFuture<'static, io::Result<Arc<dyn Line>>> {
         Box::pin(line::open(self.process(), closed))
+    }
+
+    fn see_owner(&self, owner: &Arc<str>, event: OwnerEvent) {
+        let mut order = self.release_order.borrow_mut();
+        order.see(owner, event);
+        if let Some(breach) = order.breach() {
+            self.require(false, Rule::ReleaseOrder, || breach.to_owned());
+        }
     }
 }
 

@@ -33,6 +33,8 @@ pub(super) mod reporter;
 #[cfg(any(feature = "etcd", feature = "zookeeper"))]
 pub(crate) mod servers;
 pub(crate) mod settings;
+#[cfg(feature = "__simulator")]
+mod simulated;
 #[cfg(feature = "rustls")]
 pub(crate) mod tls;
 pub(crate) mod tls_parameters;

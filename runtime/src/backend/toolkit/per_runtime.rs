@@ -85,6 +85,8 @@ impl<S: Connect> Backend for PerRuntime<S> {
                     };
                     let channel = store.connect(reporter.forgetting(forget)).await?;
                     has_opened.store(true, Ordering::Relaxed);
+                    #[cfg(feature = "__simulator")]
+                    let channel = super::simulated::watched(channel);
                     Ok(channel)
                 }) as _
             };
@@ -96,7 +98,10 @@ impl<S: Connect> Backend for PerRuntime<S> {
         let store = Arc::clone(&self.store);
         Box::pin(async move {
             current_runtime()?;
-            store.open_listening(events).await
+            let channel = store.open_listening(events).await?;
+            #[cfg(feature = "__simulator")]
+            let channel = super::simulated::watched(channel);
+            Ok(channel)
         })
     }
 

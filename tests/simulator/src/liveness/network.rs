@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex};
 use std::task::Waker;
 use std::time::Duration;
 
-use distlock::__simulator::{Action, Line, MYSQL_SLOTS, POSTGRES_SLOTS, World};
+use distlock::__simulator::{Action, Line, MYSQL_SLOTS, OwnerEvent, POSTGRES_SLOTS, World};
 use fastrand::Rng;
 use futures_util::future::BoxFuture;
 use redis::aio::AsyncStream;
@@ -20,6 +20,7 @@ use tokio::task::LocalSet;
 use tokio::time::{Instant, sleep_until};
 
 use super::link::Link;
+use crate::ReleaseOrder;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Network {
@@ -154,10 +155,14 @@ impl Clock {
     }
 }
 
+/// Runs `play`, and panics if a `LockClient` has broken the [`ReleaseOrder`] meanwhile.
 pub(super) fn in_paused_time<T>(play: impl AsyncFnOnce(Clock) -> T) -> T {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let runtime = builder.enable_time().start_paused(true).build().expect("a runtime");
-    LocalSet::new().block_on(&runtime, async { play(Clock(Instant::now())).await })
+    RELEASE_ORDER.set(ReleaseOrder::default());
+    let output = LocalSet::new().block_on(&runtime, async { play(Clock(Instant::now())).await });
+    RELEASE_ORDER.with_borrow(|order| assert_eq!(order.breach(), None));
+    output
 }
 
 pub(super) fn pick<T: Copy>(rng: &mut Rng, among: &[T]) -> T {
@@ -215,6 +220,10 @@ impl World for Surroundings {
             kept: Mutex::default(),
         };
         Box::pin(async { Ok(Arc::new(connection) as _) })
+    }
+
+    fn see_owner(&self, owner: &Arc<str>, event: OwnerEvent) {
+        RELEASE_ORDER.with_borrow_mut(|order| order.see(owner, event));
     }
 }
 
@@ -286,4 +295,8 @@ impl Lane {
         // This fails only while the runtime shuts down, after the last call.
         let _ = self.messages.send(Message { arrival_ms, work_ms, effect });
     }
+}
+
+thread_local! {
+    static RELEASE_ORDER: RefCell<ReleaseOrder> = RefCell::default();
 }
