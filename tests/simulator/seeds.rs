@@ -1,12 +1,14 @@
 //! Fixed seeds of the simulator. `.ci/run simulator` tries fresh ones.
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
+use distlock::__simulator::OwnerEvent::{ReleaseBegins, TakeBegins, TakeEnds};
 use simulator::{
-    Fleet, Interruption, Liveness, Rewrite, Rule, Run, Scenario, StoreKind, check_recovery,
-    check_shutdown,
+    Fleet, Interruption, Liveness, ReleaseOrder, Rewrite, Rule, Run, Scenario, StoreKind,
+    check_recovery, check_shutdown,
 };
 
 #[test]
@@ -137,6 +139,19 @@ fn a_script_that_renews_for_too_short_is_noticed_and_explained() {
 
     let (text, seed) = failed.map(|run| (run.explain(), run.seed)).unwrap();
     assert!(text.contains("believes in") && text.ends_with(&format!("--seed {seed}")), "{text}");
+}
+
+#[test]
+fn a_release_before_the_end_of_an_acquire_is_noticed() {
+    let is_noticed = |events: &[_]| {
+        let (mut order, owner) = (ReleaseOrder::default(), Arc::from("owner"));
+        events.iter().for_each(|event| order.see(&owner, *event));
+        order.breach().is_some()
+    };
+
+    assert!(!is_noticed(&[TakeBegins, TakeEnds, ReleaseBegins, ReleaseBegins]));
+    assert!(is_noticed(&[TakeBegins, TakeBegins, TakeEnds, ReleaseBegins]));
+    assert!(is_noticed(&[ReleaseBegins, TakeBegins]));
 }
 
 fn expect_no_breach(store: StoreKind, seeds: Range<u64>) {

@@ -190,6 +190,11 @@ impl Network {
         }
     }
 
+    /// Whether a fault has had an effect at `start`, or later.
+    pub(crate) fn has_failed_since(&self, start: Instant) -> bool {
+        self.state().faults_end >= start
+    }
+
     /// Whether the store has a holder or a waiter of `key`.
     pub(crate) fn is_in_use(&self, key: &str) -> bool {
         let (holders, waiters) = self.0.store.__look(key);

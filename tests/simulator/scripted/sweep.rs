@@ -1,9 +1,9 @@
 //! Each fault at each request of common calls: alone, with a second fault, with a cancellation, and with a
 //! shutdown.
 //!
-//! Every run must keep three promises. A holder's deadline is never later than the lock's expiry in the
-//! store. A call that may wait is served soon after the faults. And nothing stays in the store once the
-//! calls have ended and the network works again.
+//! Every run must keep four promises. A holder's deadline is never later than the lock's expiry in the
+//! store. A call that may wait is served soon after the faults. Any other call fails only if it meets a
+//! fault. And nothing stays in the store once the calls have ended and the network works again.
 
 use std::future::pending;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use distlock::__simulator::ClientSnapshot;
 use distlock::settings::Release;
-use distlock::{LockClient, LockErrorKind, LockKey, LockRequest};
+use distlock::{LockClient, LockError, LockErrorKind, LockKey, LockRequest};
+use futures_util::FutureExt;
 use futures_util::future::{join, join_all};
 use tokio::time::{Instant, sleep};
 
@@ -34,16 +35,16 @@ fn calls_that_release_in_the_background() {
 
 #[test]
 fn try_lock_whose_guard_is_dropped() {
-    sweep(async |_, client| drop(client.lock(key()).try_acquire().await));
+    sweep(async |network, client| drop(served(network, client.lock(key()).try_acquire()).await));
 }
 
 #[test]
 fn hold_that_is_renewed_and_extended() {
-    sweep(async |_, client| {
-        let Ok(guard) = client.lock(key()).acquire().await else { return };
+    sweep(async |network, client| {
+        let Some(guard) = unless_shut_down(client.lock(key()).acquire().await) else { return };
         sleep(LEASE / 2).await;
-        drop(guard.extend(2 * LEASE).await);
-        drop(guard.release().await);
+        served(network, guard.extend(2 * LEASE)).await;
+        unless_shut_down(guard.release().await);
     });
 }
 
@@ -68,7 +69,10 @@ fn call_that_waits_for_a_lock_with_a_token() {
 fn call_that_gives_up() {
     sweep(async |network, client| {
         let call = client.lock(key()).wait(ms(100)).run(async |_| ());
-        behind_another(network, call).await;
+        let call = call.map(|it| {
+            it.or_else(|error| (error.kind() == LockErrorKind::Timeout).then_some(()).ok_or(error))
+        });
+        behind_another(network, served(network, call)).await;
     });
 }
 
@@ -102,8 +106,8 @@ fn call_with_several_keys() {
 #[test]
 fn detach() {
     sweep(async |network, client| {
-        let Ok(guard) = client.lock(key()).acquire().await else { return };
-        let Ok(detached) = guard.detach(LEASE).await else { return };
+        let Some(guard) = unless_shut_down(client.lock(key()).acquire().await) else { return };
+        let Some(detached) = unless_shut_down(guard.detach(LEASE).await) else { return };
         drop(network.other().attach(&detached).await.expect("the lock is detached"));
     });
 }
@@ -119,17 +123,34 @@ fn attach() {
             network.calm_for(LATE).await;
             drop(network.other().attach(&detached).await);
         });
-        drop(attaching.await);
+        unless_shut_down(attaching.await);
     });
 }
 
 /// Makes a call that must be served before its next poll of the store, unless a shutdown refuses it.
 async fn work(request: LockRequest) {
     let start = Instant::now();
-    if let Err(error) = request.run(async |_| sleep(ms(10)).await).await {
-        assert_eq!(error.kind(), LockErrorKind::ShutDown, "{error}");
-    }
+    unless_shut_down(request.run(async |_| sleep(ms(10)).await).await);
     assert!(start.elapsed() < 3 * LATE, "the call took {:?}", start.elapsed());
+}
+
+/// Makes a call that does not outlast a fault. It may get `Backend` if it has met one.
+async fn served<T>(
+    network: &Network,
+    call: impl Future<Output = Result<T, LockError>>,
+) -> Option<T> {
+    let start = Instant::now();
+    match call.await {
+        Err(error) if error.kind() == LockErrorKind::Backend && network.has_failed_since(start) => {
+            None
+        }
+        outcome => unless_shut_down(outcome),
+    }
+}
+
+/// Returns the result of a call that only a shutdown may refuse.
+fn unless_shut_down<T>(outcome: Result<T, LockError>) -> Option<T> {
+    outcome.inspect_err(|error| assert_eq!(error.kind(), LockErrorKind::ShutDown, "{error}")).ok()
 }
 
 /// Runs `calls` while another process holds the key for a moment.

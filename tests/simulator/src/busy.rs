@@ -6,11 +6,12 @@
 use std::time::Duration;
 
 use distlock::settings::LockOptions;
-use distlock::{LockClient, LockError, LockKey};
+use distlock::{LockClient, LockError, LockErrorKind, LockKey};
 
+use crate::causes::expect_cause_of_wait;
+use crate::faults::Fault;
 use crate::judge::Rule;
 use crate::plan::ms;
-use crate::steps::expect_no_trouble;
 use crate::world::{note, sim};
 
 /// Takes note of a call of the mix for `name`.
@@ -38,9 +39,15 @@ pub(crate) async fn lock_free_keys(client: &LockClient) {
     let keys = (0..dice.pick(&[1, 1, 3])).map(|at| LockKey::literal(format!("free:{number}:{at}")));
     note!("locks {} free keys with {options:?}", keys.len());
     let outcome = client.lock_all(keys).options(options).run(async |_| ()).await;
-    expect_no_trouble(&outcome);
+    expect_cause_of_wait(&outcome, begun_at, wait);
     if let Err(error) = outcome {
-        expect_not_busy(&error, wait, begun_at + lease);
+        expect_not_busy(&error, wait, begun_at, lease);
+        let is_unserved = error.kind() == LockErrorKind::Timeout && wait > plan.grace() * 3;
+        let process = sim.tasks.running().expect("a user runs").process;
+        let has_cause = sim.faults.during(plan, process, begun_at..=sim.now()).has_fault();
+        sim.require(!is_unserved || has_cause, Rule::Wait, || {
+            format!("the keys are free: {error}")
+        });
     }
 }
 
@@ -48,11 +55,17 @@ pub(crate) async fn lock_free_keys(client: &LockClient) {
 ///
 /// A call that waits knows a lock that it has given back only while its release is owed, which is for
 /// a lease. A request may arrive even later.
-pub(crate) fn expect_not_busy(error: &LockError, wait: Duration, first_lease_ends: Duration) {
+pub(crate) fn expect_not_busy(
+    error: &LockError,
+    wait: Duration,
+    begun_at: Duration,
+    lease: Duration,
+) {
     let sim = sim();
     let process = sim.tasks.running().expect("a user runs").process;
+    let faults = sim.faults.during(&sim.plan, process, begun_at..=sim.now());
     let may_have_forgotten =
-        !wait.is_zero() && sim.now() >= first_lease_ends && sim.faults.has_hit_network(process);
+        !wait.is_zero() && sim.now() >= begun_at + lease && faults.has(Fault::breaks_link);
     let text = || format!("no other call is in the way: {error}");
     sim.require(!error.is_busy() || may_have_forgotten, Rule::Busy, text);
 }

@@ -9,6 +9,7 @@
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
+use std::time::Duration;
 
 use distlock::{HeldLock, LockClient, LockKey};
 
@@ -21,6 +22,8 @@ use crate::world::sim;
 pub(crate) struct Turn {
     pub(crate) process: usize,
     pub(crate) key: &'static str,
+    /// When its call was made.
+    pub(crate) made_at: Duration,
     /// How many holders it allows.
     limit: u32,
     /// The turn that a nested call enters.
@@ -69,6 +72,7 @@ impl Turn {
         let turn = Rc::new(Self {
             process,
             key,
+            made_at: sim().now(),
             limit: outer.as_ref().map_or(limit, |outer| outer.limit),
             _first: outer.as_ref().and_then(|outer| outer.first.upgrade()),
             outer,

@@ -11,9 +11,10 @@ use distlock::tasks::LockScope;
 use futures_util::FutureExt;
 use tokio::time::sleep;
 
+use crate::causes::expect_cause;
 use crate::judge::Rule;
 use crate::plan::ms;
-use crate::steps::{expect_no_trouble, take_token, use_lock};
+use crate::steps::{expect_cause_in, take_token, use_lock};
 use crate::store::EPOCH;
 use crate::tasks::Thread;
 use crate::world::{note, sim};
@@ -52,12 +53,13 @@ pub(crate) async fn lead(process: usize) {
         }
         Err::<(), _>(std::io::Error::other("the work failed"))
     });
-    expect_no_trouble(&led.await);
+    expect_cause(&led.await, sim.now());
 }
 
 /// Spawns a task that keeps the lock of `term`, whose work is about to fail.
 fn leave_helper_behind(process: usize, term: Term) {
     note!("spawns a helper of {}", term.owner());
+    let owner = term.owner().to_owned();
     let helper = LockScope::current().instrument(async move {
         let is_told = term.is_stopping() && term.stopping().now_or_never().is_some();
         sim().require(is_told, Rule::NothingLeft, || {
@@ -66,7 +68,9 @@ fn leave_helper_behind(process: usize, term: Term) {
         // Briefly, because the end of a run does not wait for this task.
         sleep(sim().plan.time(&sim().dice, LONGEST_WORK)).await;
     });
-    sim().tasks.spawn(Some(Thread::callers(process)), helper.map(|it| expect_no_trouble(&it)));
+    sim()
+        .tasks
+        .spawn(Some(Thread::callers(process)), helper.map(move |it| expect_cause_in(&it, &owner)));
 }
 
 /// Runs the job at those ticks that `process` claims.
@@ -87,7 +91,7 @@ pub(crate) async fn serve_ticks(process: usize, ticks: Rc<Ticks>) {
         sleep(sim.plan.time(&sim.dice, LONGEST_WORK)).await;
         ticks.finished.borrow_mut().insert(at);
     });
-    expect_no_trouble(&served.await);
+    expect_cause(&served.await, sim.now());
 }
 
 /// Checks that each tick up to now has run, or is about to.

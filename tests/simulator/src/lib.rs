@@ -14,6 +14,7 @@ use std::time::Duration;
 
 mod busy;
 mod calls;
+mod causes;
 mod critical_sections;
 mod duties;
 mod faults;

@@ -8,12 +8,13 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use distlock::{LockGuard, LockKey};
+use distlock::{LockError, LockGuard, LockKey};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
+use crate::causes::expect_cause;
+use crate::faults::Fault;
 use crate::judge::Rule;
-use crate::network::Direction;
 use crate::plan::{Feature, ms};
 use crate::tasks::Thread;
 use crate::users::living;
@@ -33,7 +34,7 @@ impl LongHolds {
         let request = sim.client(process).lock(key_of(process)).lease(lease).wait(ms(30_000));
         sim.spawn_user(process, async move {
             // A fault may keep it from getting the lock.
-            if let Ok(guard) = request.acquire().await {
+            if let Some(guard) = served(request.acquire()).await {
                 guards.borrow_mut().insert(process, guard);
             }
         });
@@ -63,10 +64,12 @@ impl LongHolds {
 async fn unlock_and_expect_notice(process: usize, guard: LockGuard) {
     let sim = sim();
     note!("unlocks {} by force", guard.key());
-    let unlocked = sim.client(process).force_unlock(key_of(process)).await;
+    let unlocked = served(sim.client(process).force_unlock(key_of(process))).await;
     sleep(ms(2_000) + sim.plan.grace()).await;
     // No heartbeat finds a connection that has died silently.
-    let is_excused = sim.faults.has_silenced(process) || !unlocked.is_ok_and(|it| it.was_held());
+    let is_silent = sim.network.has_silent_connection(process)
+        || sim.faults.before(&sim.plan, process, sim.now()).has(|it| it == Fault::Silence);
+    let is_excused = is_silent || !unlocked.is_some_and(|it| it.was_held());
     sim.require(guard.is_lost() || is_excused, Rule::NoLoss, || {
         format!("{} has not noticed the forced unlock after the faults", guard.owner())
     });
@@ -83,15 +86,13 @@ pub(crate) async fn expect_no_wait_for_own_late_acquire() {
         let (sim, key) = (crate::world::sim(), LockKey::literal("late"));
         let request = || sim.client(process).lock(key.clone()).lease(lease);
         // This opens the connection on which the next acquire gets stuck.
-        let Ok(()) = request().wait(ms(30_000)).run(async |_| ()).await else { return };
+        let Some(()) = served(request().wait(ms(30_000)).run(async |_| ())).await else { return };
         sleep(ms(1_000)).await;
         let arrival = sim.faults.strike_with_delay(&sim, process);
         // The call is dropped. Its release is lost, instead of following the acquire.
         let cut_off = async {
             sleep(ms(1)).await;
-            for id in sim.network.connections_of(process) {
-                sim.network.break_lane(id, Direction::ToStore);
-            }
+            sim.faults.strike_with_silence(&sim, process);
         };
         tokio::select! {
             biased;
@@ -100,7 +101,7 @@ pub(crate) async fn expect_no_wait_for_own_late_acquire() {
         }
         sleep(arrival.saturating_sub(sim.now()) + sim.plan.grace()).await;
         // On a new connection, since the callers' own has died silently.
-        drop(sim.client(process).holder(key.clone()).await);
+        served(sim.client(process).holder(key.clone())).await;
 
         let wait = sim.dice.pick(&[Duration::ZERO, sim.plan.grace()]);
         let outcome = request().wait(wait).run(async |_| ()).await;
@@ -129,18 +130,20 @@ async fn unlock_frozen_waiter(holder: usize, waiter: usize, lease: Duration) {
     let (sim, key) = (sim(), LockKey::literal("frozen"));
     let request = |process| sim.client(process).lock(key.clone()).lease(lease).wait(ms(60_000));
     // Any of these requests may fail on a connection that has died silently.
-    let Ok(first) = request(holder).acquire().await else { return };
+    let Some(first) = served(request(holder).acquire()).await else { return };
     let has_begun = Rc::new(Cell::new(false));
     let (waiting, begins) = (request(waiter), Rc::clone(&has_begun));
-    let wait = async move { drop(waiting.run(async |_| begins.set(true)).await) };
+    let wait = async move {
+        served(waiting.run(async |_| begins.set(true))).await;
+    };
     let unlock = async {
         sleep(sim.plan.latency * 6 + ms(5)).await;
         sim.faults.strike_with_freeze(&sim, waiter);
         // The waiter's last request must arrive while the lock is still held.
         sleep(sim.plan.latency + ms(1)).await;
-        let Ok(()) = first.release().await else { return };
-        let Ok(_) = sim.client(holder).force_unlock(key.clone()).await else { return };
-        let Ok(_second) = request(holder).wait(ms(5_000)).acquire().await else { return };
+        let Some(()) = served(first.release()).await else { return };
+        let Some(_) = served(sim.client(holder).force_unlock(key.clone())).await else { return };
+        let Some(_second) = served(request(holder).wait(ms(5_000)).acquire()).await else { return };
         sleep_until_after_faults(ms(1_000)).await;
         sim.require(!has_begun.get(), Rule::Limit, || {
             format!("p{waiter} has resumed, and runs beside p{holder}")
@@ -165,6 +168,14 @@ pub(crate) async fn expect_rare_releases() {
         // The last retry, at the end of the lease, comes on top.
         sim.require(count <= 60 / 5 + 2, Rule::Requests, text);
     }
+}
+
+/// Returns the result of `call`. If that fails, it must have a cause.
+async fn served<T>(call: impl Future<Output = Result<T, LockError>>) -> Option<T> {
+    let begun_at = sim().now();
+    let outcome = call.await;
+    expect_cause(&outcome, begun_at);
+    outcome.ok()
 }
 
 /// Runs `work` on the callers' thread of `process`, and waits for its end.

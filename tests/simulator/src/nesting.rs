@@ -1,6 +1,7 @@
 //! The ways in which a body starts more locked code: nested calls, tasks, `finish` and guards.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use distlock::tasks::LockScope;
 use distlock::{HeldLock, LockClient, LockError};
@@ -9,6 +10,7 @@ use futures_util::future::{LocalBoxFuture, join};
 use send_wrapper::SendWrapper;
 
 use crate::calls::{Call, Guarded};
+use crate::causes::expect_cause;
 use crate::critical_sections::Chain;
 use crate::judge::Rule;
 use crate::plan::Feature;
@@ -64,6 +66,8 @@ pub(crate) fn spawn_helper(call: &Rc<Call>, client: &LockClient, held: &HeldLock
     let (process, mut chain) = (call.process, chain.deeper());
     chain.is_helper = true;
     let locks = chain.locks();
+    // Under a guard that was passed on, the helper also depends on the older locks around it.
+    let begun_at = locks.iter().map(|turn| turn.made_at).fold(call.begun_at, Duration::min);
     let helper = LockScope::current().instrument(async move {
         let _locks = locks;
         accepted_work(&call, &client, &held, &chain).await;
@@ -71,7 +75,7 @@ pub(crate) fn spawn_helper(call: &Rc<Call>, client: &LockClient, held: &HeldLock
             call_inside(process, &client, &chain).await;
         }
     });
-    sim().spawn_user(process, helper.map(expect_lock_was_kept));
+    sim().spawn_user(process, helper.map(move |outcome| expect_lock_was_kept(&outcome, begun_at)));
 }
 
 /// Leaves a guard for any body of its process to use. If none does, a new task will.
@@ -98,9 +102,10 @@ async fn accepted_work(call: &Rc<Call>, client: &LockClient, held: &HeldLock, ch
     });
 }
 
-fn expect_lock_was_kept(outcome: Result<(), LockError>) {
-    let is_released = outcome.is_err_and(|error| error.to_string().contains("released"));
+fn expect_lock_was_kept(outcome: &Result<(), LockError>, begun_at: Duration) {
+    let is_released = outcome.as_ref().is_err_and(|error| error.to_string().contains("released"));
     sim().require(!is_released, Rule::Accepted, || "a helper's lock was released".to_owned());
+    expect_cause(outcome, begun_at);
 }
 
 async fn call_inside(process: usize, client: &LockClient, chain: &Chain) {

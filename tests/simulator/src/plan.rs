@@ -199,6 +199,14 @@ impl Plan {
         self.latency * 16 + ms(100)
     }
 
+    /// For how long after its end a fault may still fail a call, or cost a lock.
+    ///
+    /// A client needs its `response_timeout` to give a connection up, and its `connect_timeout` for an
+    /// attempt that has begun during the fault. It then backs off, connects, and asks again.
+    pub(crate) fn recovery(&self) -> Duration {
+        RESPONSE_TIMEOUT + CONNECT_TIMEOUT + LONGEST_BACKOFF + self.grace()
+    }
+
     /// How much later than with a notification a waiter may find that its turn has come.
     pub(crate) fn longest_poll(&self) -> Duration {
         if self.polls { ms(500) } else { Duration::ZERO }
@@ -270,6 +278,13 @@ impl Dice {
 fn long_lease(seed: u64) -> Option<Duration> {
     (seed % 10 == 3).then_some(if seed % 100 == 53 { HOUR } else { TEN_MINUTES })
 }
+
+/// The clients' defaults.
+const CONNECT_TIMEOUT: Duration = ms(1_000);
+const RESPONSE_TIMEOUT: Duration = ms(1_000);
+
+/// The longest pause before a failed request is repeated, however long the lease is.
+pub(crate) const LONGEST_BACKOFF: Duration = ms(1_500);
 
 const TEN_MINUTES: Duration = Duration::from_secs(600);
 const HOUR: Duration = Duration::from_secs(3_600);

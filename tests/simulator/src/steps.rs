@@ -1,11 +1,12 @@
-//! What any user does with a lock, and what each of its errors needs for a cause.
+//! What any user does with a lock.
 
 use std::future::poll_fn;
 use std::pin::pin;
 use std::task::Poll;
 
-use distlock::{HeldLock, LockError, LockErrorKind};
+use distlock::{HeldLock, LockError};
 
+use crate::causes::expect_cause;
 use crate::judge::Rule;
 use crate::plan::Feature;
 use crate::world::{note, sim};
@@ -19,7 +20,7 @@ pub(crate) async fn use_lock(held: &HeldLock) {
         // The next extension may take effect before it returns.
         sim.judge.borrow_mut().see_extension(&sim, held.owner(), sim.plan.longest_lease());
         let extended = maybe_drop(held.extend(lease)).await;
-        extended.iter().for_each(expect_no_trouble);
+        extended.iter().for_each(|outcome| expect_cause_in(outcome, held.owner()));
         // Otherwise this is not the only request that sets the lease.
         let is_all = !sim.plan.has(Feature::SeveralKeys)
             && !sim.plan.has(Feature::MinHold)
@@ -46,7 +47,7 @@ pub(crate) async fn take_token(held: &HeldLock) {
             token
         }
     };
-    expect_no_trouble(&token);
+    expect_cause_in(&token, owner);
     if let Some(token) = token.ok().filter(|_| !held.is_lost()) {
         sim.judge.borrow_mut().see_token(&sim, key, owner, token.get());
     }
@@ -83,27 +84,9 @@ pub(crate) async fn maybe_drop<T>(future: impl Future<Output = T>) -> Option<T> 
     outcome
 }
 
-/// Checks that an error has a cause.
-pub(crate) fn expect_no_trouble<T>(outcome: &Result<T, LockError>) {
-    let (Err(error), sim) = (outcome, sim()) else { return };
-    note!("gets {:?}: {error}", error.kind());
-    let process = sim.tasks.running().expect("a user runs").process;
-    let has_taken = sim.judge.borrow().has_taken(error.key());
-    let is_outage = error.to_string().starts_with("lock store unavailable");
-    let (has_cause, rule) = match error.kind() {
-        LockErrorKind::Backend if is_outage => {
-            (sim.faults.has_hit_network(process), Rule::NoBackend)
-        }
-        LockErrorKind::Backend => (!sim.faults.has_spared(process) || has_taken, Rule::NoBackend),
-        LockErrorKind::Lost { .. } => (!sim.faults.is_mild(process) || has_taken, Rule::NoLoss),
-        LockErrorKind::HoldLimit => {
-            let key = error.key().expect("a hold has a key");
-            (sim.judge.borrow_mut().key(key).has_had_max_hold, Rule::NoLoss)
-        }
-        LockErrorKind::QueueFull => (sim.plan.has(Feature::MaxWaiters), Rule::NoBackend),
-        LockErrorKind::ShutDown => (sim.plan.has(Feature::Shutdown), Rule::NoLoss),
-        LockErrorKind::Timeout => (true, Rule::Wait),
-        _ => (false, Rule::NoBackend),
-    };
-    sim.require(has_cause, rule, || format!("{:?}: {error}", error.kind()));
+/// Checks that an error of a request about the hold of `owner` has a cause.
+pub(crate) fn expect_cause_in<T>(outcome: &Result<T, LockError>, owner: &str) {
+    let sim = sim();
+    let since = sim.judge.borrow().held_since(owner);
+    expect_cause(outcome, since.unwrap_or(sim.now()));
 }

@@ -13,13 +13,14 @@ use tokio::time::sleep;
 
 use crate::busy;
 use crate::calls::{Call, Guarded};
+use crate::causes::expect_cause;
 use crate::critical_sections::{Chain, Turn};
 use crate::duties::{self, JOB, LEADER, Ticks};
 use crate::judge::{Rule, limit_of};
 use crate::long_leases::{self, LongHolds};
 use crate::nesting;
 use crate::plan::{Feature, ms};
-use crate::steps::{expect_no_trouble, maybe_drop, take_token, use_lock};
+use crate::steps::{expect_cause_in, maybe_drop, take_token, use_lock};
 use crate::tasks::Thread;
 use crate::world::{note, sim};
 
@@ -35,6 +36,8 @@ struct Queue {
 #[derive(Clone)]
 struct Message {
     lock: DetachedLock,
+    /// When the guard began to detach.
+    detached_at: Duration,
     /// Until then `attach` must succeed. Zero if another attempt may be in its way.
     good_until: Duration,
 }
@@ -156,10 +159,11 @@ async fn overload(process: usize) {
 async fn end(guard: LockGuard, to: Option<(&Queue, Option<DetachedLock>)>) {
     let sim = sim();
     let (plan, dice) = (&sim.plan, &sim.dice);
-    note!("ends the guard of {}", guard.owner());
+    let owner = guard.owner().to_owned();
+    note!("ends the guard of {owner}");
     let Some((queue, origin)) = to.filter(|_| plan.has(Feature::Detach) && dice.one_in(2)) else {
         if !dice.one_in(3) {
-            maybe_drop(async { expect_no_trouble(&guard.release().await) }).await;
+            maybe_drop(async { expect_cause_in(&guard.release().await, &owner) }).await;
         }
         return;
     };
@@ -185,10 +189,10 @@ async fn end(guard: LockGuard, to: Option<(&Queue, Option<DetachedLock>)>) {
     // A caller that was held up may find that the lock has ended: it is not renewed during a detach.
     let was_held_up = sim.tasks.running().is_some_and(|it| sim.tasks.paused_until(it) > begun_at);
     if sim.now() < good_until && !was_held_up {
-        expect_no_trouble(&detached);
+        expect_cause_in(&detached, &owner);
     }
     if let Ok(lock) = detached {
-        queue.post(Message { lock, good_until });
+        queue.post(Message { lock, detached_at: begun_at, good_until });
     }
 }
 
@@ -200,17 +204,21 @@ async fn attach(process: usize, client: &LockClient, mut message: Message, queue
         queue.post(message.clone());
     }
     note!("attaches to {}", message.lock.key());
+    let begun_at = sim.now();
     let guard = match maybe_drop(client.attach(&message.lock)).await {
         Some(Ok(guard)) => guard,
         Some(Err(error)) if matches!(error.kind(), LockErrorKind::Lost { .. }) => {
-            let is_disturbed =
-                !sim.faults.is_calm() || sim.judge.borrow().has_taken(Some(message.lock.key()));
+            // Any process may have tried to attach before, and not have given the lock back yet.
+            let since = message.detached_at;
+            let has_failed = |it| sim.faults.during(&sim.plan, it, since..=sim.now()).has_fault();
+            let is_disturbed = (0..sim.plan.processes).any(has_failed)
+                || sim.judge.borrow().was_taken_since(Some(message.lock.key()), since);
             let has_cause =
                 is_disturbed || queue.has_doubled.get() || sim.now() >= message.good_until;
             return sim.require(has_cause, Rule::Detached, || error.to_string());
         }
         outcome => {
-            outcome.iter().for_each(expect_no_trouble);
+            outcome.iter().for_each(|outcome| expect_cause(outcome, begun_at));
             // Until the lock is given back, only this client can attach.
             if sim.dice.one_in(2) {
                 sleep(sim.plan.grace() * 2).await;
@@ -244,8 +252,10 @@ async fn force_unlock(client: &LockClient) {
         sim.plan.longest_run()
     };
     sim.judge.borrow_mut().key(key).forced_until = sim.now() + lasts;
-    maybe_drop(async { expect_no_trouble(&client.force_unlock(LockKey::literal(key)).await) })
-        .await;
+    maybe_drop(async {
+        expect_cause(&client.force_unlock(LockKey::literal(key)).await, sim.now())
+    })
+    .await;
 }
 
 /// Shuts the client down, by `serve` or by hand, mostly after a drain that is aimed at a tick.
@@ -316,8 +326,8 @@ fn expect_released(process: usize, shutdown: Result<(), LockError>) {
     let has_stood_still = !sim.tasks.paused_until(Thread::callers(process)).is_zero();
     sim.require(!is_owing || has_asked || has_stood_still, Rule::NothingOwed, || error.to_string());
     // Work that cannot be stopped may release its lock just when the shutdown gives up.
-    let has_cause =
-        !sim.faults.has_spared(process) || sim.judge.borrow().has_outlived_shutdown(process);
+    let has_cause = sim.faults.before(&sim.plan, process, sim.now()).has_fault()
+        || sim.judge.borrow().has_outlived_shutdown(process);
     sim.require(!is_owing || has_cause, Rule::NothingLeft, || error.to_string());
 }
 

@@ -37,24 +37,30 @@ impl Fleet {
     ///
     /// # Errors
     ///
-    /// Says how many locks were lost, and how many calls still failed one lease later.
+    /// Says how many locks were lost, and how many calls failed without a cause.
     pub fn check(self, interruption: Interruption) -> Result<(), String> {
-        let (lost, failed) = in_paused_time(async |clock| {
+        let (lost, failures) = in_paused_time(async |clock| {
             let link = Link::start("simulated:6379", 1_000 * self.megabits, clock);
             set_world(Some(Rc::new(Surroundings::of_redis(vec![Rc::clone(&link)], clock))));
             self.play(interruption, &link, clock).await
         });
         set_world(None);
-        if lost + failed == 0 {
+        if lost + failures.len() == 0 {
             return Ok(());
         }
+        let (failed, first) = (failures.len(), failures.first().map_or("", String::as_str));
         Err(format!(
-            "{self:?}, {interruption:?}: {lost} locks were lost, and {failed} calls failed"
+            "{self:?}, {interruption:?}: {lost} locks were lost, and {failed} calls failed\n{first}"
         ))
     }
 
-    /// Returns the number of lost locks, and that of calls which failed when they had to be served.
-    async fn play(self, interruption: Interruption, link: &Link, clock: Clock) -> (usize, usize) {
+    /// Returns the number of lost locks, and the calls that have failed without a cause.
+    async fn play(
+        self,
+        interruption: Interruption,
+        link: &Link,
+        clock: Clock,
+    ) -> (usize, Vec<String>) {
         let (mut clients, mut guards) = (Vec::new(), Vec::new());
         for number in 0..self.clients {
             let builder = LockClient::builder().url("redis://simulated/");
@@ -83,15 +89,22 @@ impl Fleet {
             (start_ms + number as u64..end_ms).step_by(1_000).map(move |at_ms| async move {
                 clock.until(at_ms).await;
                 let request = client.lock(LockKey::literal(format!("call:{number}:{at_ms}")));
-                request.run(async |_| ()).await.is_err() && at_ms >= interrupted_at_ms + LEASE_MS
+                let error = request.run(async |_| ()).await.err()?;
+                // After a failover, the link is full of the scripts that all clients load.
+                let is_excused = matches!(interruption, Interruption::Failover)
+                    && (interrupted_at_ms..interrupted_at_ms + WAIT_MS).contains(&at_ms);
+                (!is_excused).then(|| format!("the call at {at_ms} ms: {error}"))
             })
         });
         let ((), failures) = tokio::join!(biased; interrupt, join_all(calls));
 
         let lost = guards.iter().filter(|guard| guard.check().is_err()).count();
-        (lost, failures.into_iter().filter(|has_failed| *has_failed).count())
+        (lost, failures.into_iter().flatten().collect())
     }
 }
 
 /// The default lease.
 const LEASE_MS: u64 = 10_000;
+
+/// The default `wait`.
+const WAIT_MS: u64 = 3_000;

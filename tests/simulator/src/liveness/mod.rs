@@ -27,6 +27,8 @@ pub(crate) mod sale;
 pub(crate) mod shutdown;
 mod workload;
 
+use distlock::LockErrorKind;
+
 use self::workload::Workload;
 
 /// What happened to the calls of one seed.
@@ -34,7 +36,7 @@ use self::workload::Workload;
 pub struct Liveness {
     /// How many calls had to be served.
     pub required: usize,
-    /// The workload and the required calls that failed, if there are any.
+    /// The workload and the calls that failed without a cause, if there are any.
     pub failure: Option<String>,
 }
 
@@ -53,9 +55,11 @@ impl Liveness {
             // A try-lock has no time limit, so it must get every key that nobody else wants.
             if call.wait_ms >= sufficient || call.wait_ms == 0 {
                 required += 1;
-                if let Err(error) = outcome {
-                    failed.push(format!("{call:?}, for which {sufficient} ms suffice: {error}"));
-                }
+            } else if outcome.as_ref().is_err_and(|error| error.kind() == LockErrorKind::Timeout) {
+                continue;
+            }
+            if let Err(error) = outcome {
+                failed.push(format!("{call:?}, for which {sufficient} ms suffice: {error}"));
             }
         }
         let failure = failed.first().map(|first| {

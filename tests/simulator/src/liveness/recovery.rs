@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use distlock::__simulator::set_world;
 use distlock::testing::MemoryStore;
-use distlock::{LockClient, LockError, LockKey};
+use distlock::{LockClient, LockError, LockErrorKind, LockKey};
 use fastrand::Rng;
 use tokio::task::spawn_local;
 
@@ -94,8 +94,10 @@ impl Load {
 
         let unharmed_until_ms = TROUBLE_AT_MS - self.wait_ms;
         for (arrival_ms, call) in arrivals.iter().zip(calls) {
+            // A backlog is no outage, and the stall is shorter than `response_timeout`.
+            let may_time_out = (unharmed_until_ms..self.recovered_at_ms()).contains(arrival_ms);
             if let Err(error) = call.await.expect("no call panics")
-                && !(unharmed_until_ms..self.recovered_at_ms()).contains(arrival_ms)
+                && !(may_time_out && error.kind() == LockErrorKind::Timeout)
             {
                 return Err(format!("the call at {arrival_ms} ms failed: {error}"));
             }

@@ -3,6 +3,7 @@
 //! - A function that is running keeps its lock until the deadline.
 //! - The lock of a guard that was dropped behind the backlog is free when `shutdown` returns, if only a
 //!   few locks have so long a lease.
+//! - A call in the backlog is served, or gets `ShutDown`.
 //! - After `Ok`, the process may exit at any moment, so none of its keys may be locked from then on.
 
 use std::future::pending;
@@ -82,10 +83,10 @@ impl Backlog {
         let mut calls = JoinSet::new();
         for _ in 0..self.inspections {
             let client = client.clone();
-            calls.spawn_local(async move { drop(client.inspect(LockKey::literal("other")).await) });
+            calls.spawn_local(async move { client.inspect(LockKey::literal("other")).await.err() });
         }
         for number in self.guards..keys - 1 {
-            calls.spawn_local(lock(number).lease(CALL_LEASE).acquire().map(drop));
+            calls.spawn_local(lock(number).lease(CALL_LEASE).acquire().map(Result::err));
         }
         clock.until(clock.now_ms() + 10).await;
         drop(guards);
@@ -102,6 +103,12 @@ impl Backlog {
             let error = function.await.expect("it does not panic").expect_err("it never ends");
             if error.kind() != LockErrorKind::ShutDown {
                 return Err(format!("the function has ended before the deadline: {error}"));
+            }
+        }
+        while let Some(call) = calls.try_join_next() {
+            let error = call.expect("it does not panic");
+            if let Some(error) = error.filter(|error| error.kind() != LockErrorKind::ShutDown) {
+                return Err(format!("a call in the backlog has failed: {error}"));
             }
         }
         let end_ms = clock.now_ms() + (self.inspections + 2 * keys) * self.network.commit_ms;
