@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use distlock::{LockError, LockErrorKind};
-use simulator::{Call, Calls, Sale, SaleReport, Trouble};
+use simulator::{Call, Calls, Sale, SaleReport, Trouble, keys_locked_after_shutdown};
 
 /// A quorum on fast links, with a light load.
 const CALM: Sale = Sale {
@@ -84,6 +84,13 @@ fn distant_server_serves_every_call_after_its_scripts_were_flushed() {
     let report = Sale { nodes: 1, burst: 100, calls, trouble, ..CALM }.play();
 
     expect_served(&report, |_| true);
+}
+
+#[test]
+fn shutdown_waits_for_cancelled_calls_behind_a_backlog() {
+    for servers in [1, 3] {
+        assert_eq!(keys_locked_after_shutdown(servers).unwrap(), 0, "{servers} servers");
+    }
 }
 
 /// Every call of the last four seconds must be served.

@@ -120,14 +120,12 @@ async fn await_releases(state: &ClientState, limit: Duration) -> Result<(), Elap
     let start = Instant::now();
     timeout(limit, state.wait_until(&state.closing, LockTable::is_quiet)).await?;
     let silent_for = || {
-        let sent: Vec<_> = state
-            .table()
-            .releases
-            .with_callers()
-            .map(|(channel, key)| (channel.clone(), Arc::clone(key)))
-            .collect();
-        let times =
-            sent.iter().filter_map(|(channel, key)| Some(channel.upgrade()?.silent_for(key)));
+        let sent = Vec::from_iter(state.table().releases.with_callers());
+        // Some stores make a new channel for each call, on the same connections.
+        let here = state.backend.channel();
+        let times = sent.iter().filter_map(|(channel, key)| {
+            Some(channel.upgrade().or_else(|| here.clone())?.silent_for(key))
+        });
         times.min().unwrap_or(Duration::MAX)
     };
     let is_answered = |table: &LockTable| table.releases.with_callers().next().is_none();

@@ -40,7 +40,7 @@ pub use self::liveness::Liveness;
 pub use self::liveness::fleet::{Fleet, Interruption};
 pub use self::liveness::recovery::check_recovery;
 pub use self::liveness::sale::{Call, Calls, Sale, SaleReport, Trouble};
-pub use self::liveness::shutdown::check_shutdown;
+pub use self::liveness::shutdown::{check_shutdown, keys_locked_after_shutdown};
 pub use self::mutants::{Mutant, explained_mutants, script_mutants};
 pub use self::release_order::ReleaseOrder;
 pub use self::store::{Rewrite, StoreKind};

@@ -24,6 +24,7 @@ mod link;
 mod network;
 pub(crate) mod recovery;
 pub(crate) mod sale;
+mod servers;
 pub(crate) mod shutdown;
 mod workload;
 

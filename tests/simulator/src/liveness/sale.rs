@@ -3,12 +3,12 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use distlock::__simulator::set_world;
 use distlock::{LockClient, LockError, LockKey};
 use tokio::task::JoinSet;
 
 use super::link::Link;
-use super::network::{Clock, Surroundings, in_paused_time};
+use super::network::Clock;
+use super::servers::{Links, connect, on_links};
 
 /// Twelve seconds of calls, by `LockClient`s that have default settings and hold three locks each.
 #[derive(Clone, Copy, Debug)]
@@ -87,26 +87,13 @@ impl Sale {
     /// Plays the sale in paused time.
     #[must_use]
     pub fn play(self) -> SaleReport {
-        let report = in_paused_time(async |clock| {
-            // The links slow down only after connecting, which `Fleet` checks.
-            let start = |node| Link::start(&format!("node{node}:6379"), 1_000_000, clock);
-            let links: Rc<[_]> = (0..self.nodes).map(start).collect();
-            set_world(Some(Rc::new(Surroundings::of_redis(links.to_vec(), clock))));
-            self.play_on(&links, clock).await
-        });
-        set_world(None);
-        report
+        on_links(self.nodes, async |links, clock| self.play_on(links, clock).await)
     }
 
-    async fn play_on(self, links: &Rc<[Rc<Link>]>, clock: Clock) -> SaleReport {
-        let urls = Vec::from_iter(links.iter().map(|link| format!("redis://{}/", link.address)));
+    async fn play_on(self, links: &Links, clock: Clock) -> SaleReport {
         let (mut clients, mut guards) = (Vec::new(), Vec::new());
         for number in 0..self.clients {
-            let builder = match &urls[..] {
-                [url] => LockClient::builder().url(url),
-                urls => LockClient::builder().quorum(urls.to_vec()),
-            };
-            let client = builder.connect().await.expect("the servers are up");
+            let client = connect(links).await;
             for holder in 0..3 {
                 let request = client.lock(LockKey::literal(format!("held:{number}:{holder}")));
                 guards.push(request.acquire().await.expect("it is free"));
@@ -139,12 +126,7 @@ impl Sale {
         SaleReport { lost, calls: calls.join_all().await }
     }
 
-    async fn call(
-        self,
-        client: LockClient,
-        key: String,
-        links: Rc<[Rc<Link>]>,
-    ) -> Result<usize, LockError> {
+    async fn call(self, client: LockClient, key: String, links: Links) -> Result<usize, LockError> {
         let request = client.lock(LockKey::literal(key.clone())).lease(self.lease);
         let request = match self.calls {
             Calls::Waiting | Calls::Competing => request.wait(Duration::from_secs(3)),

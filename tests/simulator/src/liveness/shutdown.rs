@@ -12,13 +12,14 @@ use std::time::Duration;
 
 use distlock::__simulator::set_world;
 use distlock::testing::MemoryStore;
-use distlock::{LockClient, LockErrorKind, LockKey};
+use distlock::{LockClient, LockError, LockErrorKind, LockKey};
 use fastrand::Rng;
 use futures_util::FutureExt;
 use futures_util::future::try_join_all;
 use tokio::task::{JoinSet, spawn_local};
 
 use super::network::{Clock, Network, Surroundings, in_paused_time, pick};
+use super::servers::{connect, on_links};
 
 /// Plays the backlog of `seed`.
 ///
@@ -33,6 +34,41 @@ pub fn check_shutdown(seed: u64) -> Result<(), String> {
     });
     set_world(None);
     outcome.map_err(|failure| format!("shutdown with seed {seed}: {failure}\n{backlog:?}"))
+}
+
+/// Cancels calls behind a backlog of about three seconds, on one Redis or a quorum of several `servers`,
+/// and shuts down. Returns the most keys that a majority of the servers has at any moment afterwards.
+///
+/// # Errors
+///
+/// The error of `shutdown`.
+pub fn keys_locked_after_shutdown(servers: usize) -> Result<usize, LockError> {
+    on_links(servers, async |links, clock| {
+        let client = connect(links).await;
+        links.iter().for_each(|link| link.kilobits.set(400));
+        let keys = Vec::from_iter((0..20).map(|number| format!("order:{number}")));
+        let (mut backlog, mut calls) = (JoinSet::new(), JoinSet::new());
+        for _ in 0..1_000 {
+            let client = client.clone();
+            backlog.spawn_local(async move { client.holder(LockKey::literal("other")).await });
+        }
+        clock.until(clock.now_ms() + 1).await;
+        for key in &keys {
+            calls.spawn_local(client.lock(LockKey::literal(key.clone())).lease(HOUR).acquire());
+        }
+        clock.until(clock.now_ms() + 1).await;
+        calls.shutdown().await;
+
+        client.shutdown(CALL_LEASE).await?;
+
+        let copies = |key: &str| links.iter().filter(|link| link.has_key(key)).count();
+        let mut most = 0;
+        for _ in 0..1_000 {
+            most = most.max(keys.iter().filter(|key| copies(key) > servers / 2).count());
+            clock.until(clock.now_ms() + 10).await;
+        }
+        Ok(most)
+    })
 }
 
 #[derive(Clone, Copy, Debug)]
