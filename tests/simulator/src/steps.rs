@@ -88,5 +88,5 @@ pub(crate) async fn maybe_drop<T>(future: impl Future<Output = T>) -> Option<T> 
 pub(crate) fn expect_cause_in<T>(outcome: &Result<T, LockError>, owner: &str) {
     let sim = sim();
     let since = sim.judge.borrow().held_since(owner);
-    expect_cause(outcome, since.unwrap_or(sim.now()));
+    expect_cause(outcome, since.unwrap_or_else(|| sim.now()));
 }

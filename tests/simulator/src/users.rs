@@ -253,7 +253,7 @@ async fn force_unlock(client: &LockClient) {
     };
     sim.judge.borrow_mut().key(key).forced_until = sim.now() + lasts;
     maybe_drop(async {
-        expect_cause(&client.force_unlock(LockKey::literal(key)).await, sim.now())
+        expect_cause(&client.force_unlock(LockKey::literal(key)).await, sim.now());
     })
     .await;
 }
