@@ -40,9 +40,10 @@ impl LockClient {
     /// waits for the release that undoes it, and the `LockClient` repeats that release for one lease. If
     /// the process exits, the key can still stay until its lease ends, even after `Ok`:
     ///
-    /// - if the call's connection stalls for over a second, or beyond the deadline;
-    /// - on one node of a quorum, if that node has just lost its scripts, as by `SCRIPT FLUSH`. The other
-    ///   nodes still grant the lock.
+    /// - if the call's connection stalls for over a second (250 ms on a quorum), or beyond the deadline;
+    /// - on a quorum, if a node gets the release before the acquire. After `SCRIPT FLUSH`, the key can stay
+    ///   on one node, which blocks nobody. If you cancel dozens of calls that have just begun, some of
+    ///   their keys can stay on a majority.
     ///
     /// # Cancel safety
     ///
