@@ -34,15 +34,24 @@ fn fleet_on_a_quorum_recovers_from_a_burst() {
 #[test]
 fn quorum_serves_every_call_with_one_node_dead_and_one_late() {
     for calls in [Calls::Waiting, Calls::TryLocks] {
-        let report = Sale { calls, trouble: Trouble::LateAndDeadNodes, ..CALM }.play();
+        let report = Sale { calls, trouble: Trouble::LateAndDeadNodes(2_000), ..CALM }.play();
 
         expect_served(&report, |_| true);
     }
 }
 
 #[test]
+fn try_lock_waits_for_a_late_node_for_twenty_node_timeouts() {
+    let trouble = Trouble::LateAndDeadNodes(8_000);
+    let report = Sale { calls: Calls::TryLocks, trouble, ..CALM }.play();
+
+    let call = report.calls.iter().find(|call| call.began_ms == 7_000).unwrap();
+    assert!(call.outcome.is_err() && (5_000..5_300).contains(&call.took_ms), "{call:?}");
+}
+
+#[test]
 fn grant_that_arrives_after_its_lease_is_not_used() {
-    let (lease, trouble) = (Duration::from_secs(1), Trouble::LateAndDeadNodes);
+    let (lease, trouble) = (Duration::from_secs(1), Trouble::LateAndDeadNodes(2_000));
     for calls in [Calls::Waiting, Calls::TryLocks] {
         let report = Sale { calls, lease, trouble, ..CALM }.play();
 

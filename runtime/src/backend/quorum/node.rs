@@ -14,7 +14,7 @@ use crate::backend::{Backend, Channel, NodeChannel, StoreError, StoreResult};
 use crate::util::backoff::{self, Chance};
 use crate::util::clock::{Clock, Timestamp};
 use crate::util::mutex::Mutex;
-use crate::util::timeout::{MOST_TRIPS, until_silent, within};
+use crate::util::timeout::{MOST_TRIPS, until_silent};
 
 /// One node, shared by all channels of a client.
 pub(super) struct Node {
@@ -69,15 +69,17 @@ impl Node {
             // then polled once, which is enough for an in-process store to reply.
             return request.await;
         }
-        let late = |limit| format!("node {} did not answer within {limit:?}", self.index + 1);
-        let (request, longest) = (pin!(request), self.timeout.saturating_mul(MOST_TRIPS));
-        let reply = pin!(until_silent(self.answers_within(), silent_for, request));
-        match within(longest, reply).await {
-            Some(Some(reply)) => reply,
-            Some(None) => Err(StoreError::unavailable(late(self.timeout))),
-            // The node is overloaded, but not down.
-            None => Err(StoreError::transient(late(longest))),
-        }
+        let (start, longest) = (self.clock.now(), self.timeout.saturating_mul(MOST_TRIPS));
+        // The node is then overloaded, but not down. A second timer for this would slow every request.
+        let is_overdue = || self.clock.now().since(start) >= longest;
+        let silent_for = || if is_overdue() { Duration::MAX } else { silent_for() };
+        until_silent(self.answers_within(), silent_for, pin!(request)).await.unwrap_or_else(|| {
+            let late = |limit| format!("node {} did not answer within {limit:?}", self.index + 1);
+            Err(match is_overdue() {
+                true => StoreError::transient(late(longest)),
+                false => StoreError::unavailable(late(self.timeout)),
+            })
+        })
     }
 
     /// The error for a request that is not sent because the node is down.

@@ -4,24 +4,26 @@
 //! nodes get only one more timeout. Otherwise a slow node would delay each split vote, and its backlog
 //! would keep growing.
 
-use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use super::connection::NodeConnection;
 use crate::backend::{BoxFuture, StoreResult};
 use crate::util::clock::{Clock, Timestamp};
-use crate::util::mutex::Mutex;
 
-/// The times at which the nodes have replied to one request.
+/// Records when a majority of the nodes has answered one request.
 pub(super) struct Race {
     clock: Clock,
     majority: usize,
-    replied_at: Mutex<Vec<Timestamp>>,
+    /// Relaxed, because no other memory is read by it.
+    answers: AtomicUsize,
+    won_at: OnceLock<Timestamp>,
 }
 
 impl Race {
     pub(super) fn new(clock: Clock, majority: usize) -> Arc<Self> {
-        Arc::new(Self { clock, majority, replied_at: Mutex::default() })
+        Arc::new(Self { clock, majority, answers: AtomicUsize::new(0), won_at: OnceLock::new() })
     }
 
     /// Wraps the `request` to one of the nodes in its timeout.
@@ -35,14 +37,15 @@ impl Race {
         Box::pin(async move {
             let silent_for = || connection.silent_for(&key).max(race.since_majority());
             let reply = connection.node.within(request, silent_for).await?;
-            race.replied_at.lock().push(race.clock.now());
+            if race.answers.fetch_add(1, Ordering::Relaxed) + 1 == race.majority {
+                race.won_at.get_or_init(|| race.clock.now());
+            }
             Ok(reply)
         })
     }
 
     /// The time since a majority has replied. Zero until then.
     pub(super) fn since_majority(&self) -> Duration {
-        let at = self.replied_at.lock().get(self.majority - 1).copied();
-        at.map_or(Duration::ZERO, |at| self.clock.now().since(at))
+        self.won_at.get().map_or(Duration::ZERO, |at| self.clock.now().since(*at))
     }
 }

@@ -52,8 +52,8 @@ pub enum Trouble {
     None,
     /// The first node replies 2 seconds late. Requests reach the nodes in a random order.
     LateNode,
-    /// The first node replies 2 seconds late, and the second is dead.
-    LateAndDeadNodes,
+    /// The first node replies this many milliseconds late, and the second is dead.
+    LateAndDeadNodes(u64),
     /// The first two nodes fall silent for good at [`Sale::EVENT_MS`].
     SilentNodes,
     /// Replies take 600 ms, and the first server's scripts are flushed at [`Sale::EVENT_MS`].
@@ -146,8 +146,8 @@ impl Trouble {
                 fall_behind(2_000);
                 links.iter().for_each(|link| link.jitter_ms.set(1));
             }
-            Self::LateAndDeadNodes => {
-                fall_behind(2_000);
+            Self::LateAndDeadNodes(lag_ms) => {
+                fall_behind(lag_ms);
                 links[1].kill();
             }
             Self::SilentNodes if now_ms == Sale::EVENT_MS => {
