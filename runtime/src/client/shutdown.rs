@@ -40,10 +40,10 @@ impl LockClient {
     /// waits for the release that undoes it, and the `LockClient` repeats that release for one lease. If
     /// the process exits, the key can still stay until its lease ends, even after `Ok`:
     ///
-    /// - if the call's connection stalls for over a second (250 ms on a quorum), or beyond the deadline;
-    /// - on a quorum, if a node gets the release before the acquire. After `SCRIPT FLUSH`, the key can stay
-    ///   on one node, which blocks nobody. If you cancel dozens of calls that have just begun, some of
-    ///   their keys can stay on a majority.
+    /// - if the call's connection stalls for over a second (250 ms on a quorum), or the deadline ends;
+    /// - on one node of a quorum, after `SCRIPT FLUSH`. The other nodes still grant the lock;
+    /// - on all nodes of a quorum, if you cancel dozens of calls that have just begun. Their releases can
+    ///   overtake their acquires.
     ///
     /// # Cancel safety
     ///
@@ -115,14 +115,14 @@ impl Drop for Closer<'_> {
 /// Waits until no lock is held and the store has confirmed all releases.
 ///
 /// A background retry of a release can arrive before a cancelled acquire, and free nothing. The release
-/// on the caller's connection arrives after that acquire, so this waits for it too. Its timeout is no
-/// error, because the caller's runtime may have stopped without having taken the lock.
+/// on the caller's connection arrives after that acquire, so this waits for it too. If that wait
+/// times out, the result is still `Ok`: the caller's runtime may have stopped, and then no reply comes.
 async fn await_releases(state: &ClientState, limit: Duration) -> Result<(), Elapsed> {
     let start = Instant::now();
     timeout(limit, state.wait_until(&state.closing, LockTable::is_quiet)).await?;
     let silent_for = || {
         let sent = Vec::from_iter(state.table().releases.with_callers());
-        // Some stores make a new channel for each call, on the same connections.
+        // Some stores drop a channel with its call. A new one uses the same connections, so ask that.
         let here = state.backend.channel();
         let times = sent.iter().filter_map(|(channel, key)| {
             Some(channel.upgrade().or_else(|| here.clone())?.silent_for(key))

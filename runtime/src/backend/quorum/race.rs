@@ -1,8 +1,8 @@
 //! The timeout of a request that goes to all nodes.
 //!
-//! Each reply from a node restarts its timeout. But once a majority has answered the request, the other
-//! nodes get only one more timeout. Otherwise a slow node would delay each split vote, and its backlog
-//! would keep growing.
+//! Each reply from a node restarts its timeout, up to a cap. But once a majority has answered the request,
+//! the other nodes get only one more timeout. Otherwise a slow node would delay each split vote, and its
+//! backlog would keep growing.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
