@@ -221,7 +221,7 @@ impl Etcd {
     }
 
     /// Waits until `member` serves a read, which requires a leader.
-    async fn answers(&self, member: usize) {
+    pub async fn answers(&self, member: usize) {
         let start = Instant::now();
         while self.post(member, "kv/range", r#"{"key":"AA=="}"#).await.is_none() {
             assert!(

@@ -109,6 +109,10 @@ impl Replicated {
             (Kind::Pause, _) => self.resume()?,
             _ => self.peers.cut_off(None),
         }
+        // A member that rejoins forces elections, which can leave etcd without a leader for seconds.
+        if let Servers::Etcd(etcd, runtime) = &self.servers {
+            runtime.block_on(etcd.answers(at));
+        }
         Ok(())
     }
 
