@@ -3,13 +3,14 @@
 use async_trait::async_trait;
 use distlock::LockClient;
 use distlock::settings::LockClientBuilder;
-use testkit::{MariadbServer, free_port, mysql_query, patient};
+use testkit::{MariadbServer, eventually, free_port, mysql_query, patient};
 
 use super::calls::Kind;
 use super::connections::{Closable, Connection};
 use super::round::Round;
 use super::store::Store;
 use super::sweep::Sweep;
+use crate::common::LONG;
 
 sweep! { one_server: Mysql::start().await, [first_calls, closed_connections, maintenance] }
 
@@ -35,9 +36,13 @@ impl Mysql {
     async fn flush_tables(&self, round: &Round<'_>) {
         let opened = || self.column(1, "SHOW GLOBAL STATUS LIKE 'Opened_table_definitions'");
         let before = opened();
-        self.column(0, "FLUSH TABLES");
-        round.calls().await;
-        assert_ne!(opened(), before, "the calls found their table still open");
+        // MariaDB skips a table that is in use at that moment, as it often is under a steady load.
+        eventually("the calls have to open their table again", LONG, async || {
+            self.column(0, "FLUSH TABLES");
+            round.calls().await;
+            opened() != before
+        })
+        .await;
     }
 
     async fn rebuild_table(&self, round: &Round<'_>) {
