@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use redis::{Pipeline, RedisError, Value};
 
-use crate::backend::redis::command::request::{AcquireMode, Request};
-use crate::backend::redis::command::role::Role;
+use crate::backend::redis::command::request::{AcquireMode, Request, Role};
 use crate::backend::redis::command::{error, reply};
 use crate::backend::redis::connection::Connection;
 use crate::backend::redis::server::Trust;

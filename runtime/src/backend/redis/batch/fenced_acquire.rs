@@ -11,8 +11,7 @@ use redis::{Pipeline, Value};
 
 use super::acquire::{read_set, set_failed};
 use crate::backend::redis::command::fence::{self, CounterReply, FenceKey};
-use crate::backend::redis::command::request::Request;
-use crate::backend::redis::command::role::Role;
+use crate::backend::redis::command::request::{Request, Role};
 use crate::backend::redis::command::{error, reply};
 use crate::backend::redis::connection::Connection;
 use crate::backend::toolkit::batch::{Batched, fail_all};

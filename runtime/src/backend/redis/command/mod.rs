@@ -9,7 +9,6 @@ pub(crate) mod messages;
 mod redisson;
 pub(crate) mod reply;
 pub(crate) mod request;
-pub(crate) mod role;
 pub(crate) mod script;
 pub(crate) mod side_keys;
 pub(crate) mod slot;
