@@ -84,7 +84,11 @@ async fn killed_primary_is_followed_by_its_replica_under_load() {
     let held = cluster.key_at(0, "held");
     let client = client(&cluster);
     let guard = client.on(&held).lease(ms(6_000)).acquire().await.unwrap();
-    let [mut hit, beside] = [0, 1].map(|node| Load::start(&cluster, &cluster.key_at(node, "load")));
+    // A request that is handed to the `redis` crate just as its connection ends may get neither a reply nor
+    // an error. Its timeout must end within the load's `wait`, so that the call can try again.
+    let builder = || patient(cluster.url()).connect_timeout(SOON).response_timeout(SOON);
+    let mut hit = Load::start_with(builder, &cluster.key_at(0, "load"));
+    let beside = Load::start(&cluster, &cluster.key_at(1, "load"));
     hit.goes_on(10, SOON).await;
 
     cluster.server(0).kill();

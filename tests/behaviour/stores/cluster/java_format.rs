@@ -72,7 +72,7 @@ async fn locks_of_many_slots_are_renewed() {
 async fn slot_moves_under_load() {
     let cluster = Cluster::start();
     let key = cluster.key_at(0, "moves");
-    let loads = [Load::start_at(&format!("redisson+{}", cluster.url()), &key)];
+    let loads = [Load::start_with(|| builder(&cluster), &key)];
     for (from, to) in [(0, 1), (1, 0), (0, 2)] {
         go_on(&loads).await;
         let migration = cluster.begin_to_move(&key, from, to);

@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use distlock::LockClient;
+use distlock::settings::LockClientBuilder;
 use testkit::{Cluster, Reporter, Witness, eventually, patient};
 use tokio::task::JoinSet;
 
@@ -33,10 +34,10 @@ struct Load {
 
 impl Load {
     fn start(cluster: &Cluster, key: &str) -> Self {
-        Self::start_at(&cluster.url(), key)
+        Self::start_with(|| patient(cluster.url()), key)
     }
 
-    fn start_at(url: &str, key: &str) -> Self {
+    fn start_with(builder: impl Fn() -> LockClientBuilder, key: &str) -> Self {
         let mut load = Self {
             witness: Witness::start(),
             stop: Arc::default(),
@@ -44,8 +45,7 @@ impl Load {
             tasks: JoinSet::new(),
         };
         for _ in 0..CLIENTS {
-            let client = patient(url).lease(ms(5_000));
-            let client = client.wait(ms(20_000)).build().unwrap();
+            let client = builder().lease(ms(5_000)).wait(ms(20_000)).build().unwrap();
             load.add(client, key.to_owned(), Reporter::connect(load.witness.address()));
         }
         load
