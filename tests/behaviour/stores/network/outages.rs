@@ -12,7 +12,9 @@ use super::{Fault, RESPONSE, Scene};
 use crate::common::{Inside, LONG, LockText, SLACK, SOON, calls_wait, literal, ms};
 
 /// Whatever the fault is, the call returns in time, and its body does not run.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+// One thread, so that no request reaches the `redis` crate just as its connection ends. Such a request may
+// get neither a reply nor an error.
+#[tokio::test]
 async fn wait_bounds_a_call_whatever_the_network_does() {
     let faults: [(&str, Fault); 4] = [
         ("refused", |scene| {
