@@ -85,7 +85,7 @@ impl Round<'_> {
         let mut builder = self.store.builder_of(number);
         if self.witness.plan.kills_connections {
             // A request that is handed to the `redis` crate just as its connection ends may get neither a
-            // reply nor an error. Its timeout must end before the round reports a standstill.
+            // reply nor an error. Both timeouts must expire before the round fails for lack of progress.
             builder = builder.connect_timeout(ms(5_000)).response_timeout(ms(5_000));
         }
         if one_in(2) {

@@ -12,8 +12,8 @@ async fn cart(client: &LockClient, keys: [LockKey; 2]) -> Result<bool, LockError
     Ok(held.is_none())
 }
 
-// One thread, so that no request reaches the `redis` crate just as its connection ends. Such a request may
-// get neither a reply nor an error.
+// Keep this test single-threaded. If one thread sends a request just as another sees the connection end,
+// the `redis` crate may never answer that request.
 #[tokio::test]
 #[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn no_function_runs_unlocked_beside_a_holder_on_a_healthy_shard() {
