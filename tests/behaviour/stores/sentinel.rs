@@ -353,6 +353,6 @@ async fn documented_permissions_at_the_sentinels_are_enough() {
     .await;
 }
 
-/// The timeout for the effects of a failover. The sentinels wait half a second, vote, and wait for
+/// The timeout for the effects of a failover. The sentinels wait two seconds, vote, and wait for
 /// replicas; the rest is slack for a busy machine.
 const FAILOVER: Duration = Duration::from_secs(20);

@@ -25,6 +25,9 @@ pub struct SentinelSetup {
 #[derive(Clone, Debug)]
 pub struct SentinelOptions {
     /// How long the master may be silent before a sentinel considers it down.
+    ///
+    /// Keep it well above one second. After a failover, a sentinel may take that long to connect to the new
+    /// master. With a shorter limit, it then replaces that healthy master too, and two masters grant locks.
     pub down_after: Duration,
     /// Extra arguments for every server and sentinel, for example for TLS.
     pub arguments: Vec<String>,
@@ -34,7 +37,7 @@ pub struct SentinelOptions {
 
 impl Default for SentinelOptions {
     fn default() -> Self {
-        Self { down_after: Duration::from_millis(500), arguments: Vec::new(), passwords: None }
+        Self { down_after: Duration::from_secs(2), arguments: Vec::new(), passwords: None }
     }
 }
 

@@ -4,9 +4,8 @@
 //! servers at the addresses that these announce, and so have no proxies.
 
 use std::cell::Cell;
-use std::time::Duration;
 
-use testkit::{Cluster, Migration, Plan, SentinelOptions, SentinelSetup};
+use testkit::{Cluster, Migration, Plan, SentinelSetup};
 
 use crate::fault::{Fault, Kind};
 use crate::work;
@@ -29,8 +28,7 @@ pub(crate) struct Clustered {
 
 impl UnderSentinel {
     pub(crate) fn start() -> Self {
-        let options = SentinelOptions { down_after: Duration::from_secs(1), ..Default::default() };
-        Self { setup: SentinelSetup::with(options), former: Cell::default() }
+        Self { setup: SentinelSetup::start(), former: Cell::default() }
     }
 
     pub(crate) fn begin(&self, fault: &Fault) {
