@@ -1,8 +1,8 @@
 //! Interrupted work gets a response that HTTP clients do not repeat. `tests/peers` tries real ones.
 
 use std::future::pending;
-use std::io;
 use std::time::Duration;
+use std::{io, thread};
 
 use axum::Extension;
 use axum::body::Body;
@@ -12,8 +12,8 @@ use distlock::settings::OnLost;
 use distlock::{HeldLock, LockClient, LockKey};
 use futures_util::{FutureExt, stream};
 use http_body_util::BodyExt;
+use testkit::Store;
 use testkit::http::{Connection, Version, serve};
-use testkit::{Store, eventually_blocking};
 use tower::ServiceExt;
 use tower_http::compression::CompressionLayer;
 use tower_http::cors::CorsLayer;
@@ -126,12 +126,13 @@ async fn grpc_stream_whose_lock_ended_in_the_handler_fails_in_its_trailers() {
 #[tokio::test]
 async fn response_that_is_ready_after_max_hold_is_rejected_and_frees_its_lock() {
     let locks = LockClient::in_memory();
-    let lock = LockLayer::new(&locks, "sale")
-        .hold(Hold::UntilBodyEnd)
-        .max_hold(Duration::from_millis(500));
-    let sell = async |held: HeldLock| {
-        // Blocks, because the layer would cancel a handler that awaits.
-        eventually_blocking("max_hold has run out", LONG, || held.check().is_err());
+    let max_hold = Duration::from_millis(500);
+    let lock = LockLayer::new(&locks, "sale").hold(Hold::UntilBodyEnd).max_hold(max_hold);
+    let sell = async move |held: HeldLock| {
+        // Blocks, because the layer would cancel a handler that awaits. That also stops the memory store's
+        // renewals, so a check just before the end of `max_hold` could find the lease expired instead.
+        thread::sleep(max_hold);
+        assert!(held.check().is_err(), "max_hold has run out");
         "sold"
     };
     let app = Router::new().route("/", on_post(sell).route_layer(lock));
