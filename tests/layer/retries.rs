@@ -214,7 +214,7 @@ async fn body_that_is_polled_outside_a_runtime_fails_immediately() {
     let mut response = app.oneshot(post("/")).await.unwrap();
     lose(store, response.extensions_mut().remove().unwrap()).await;
 
-    let reading = std::thread::spawn(|| response.into_body().collect().now_or_never());
+    let reading = thread::spawn(|| response.into_body().collect().now_or_never());
 
     assert!(reading.join().unwrap().expect("there is no timer to wait for").is_err());
 }
