@@ -1,10 +1,10 @@
-//! A call with keys on a shard that is down and on one that answers.
+//! A shard that is down, beside shards that answer.
 
-use distlock::{LockClient, LockError, LockErrorKind, LockKey, distributed_lock};
-use testkit::{Cluster, Plan};
+use distlock::{LockClient, LockError, LockErrorKind, LockGuard, LockKey, distributed_lock};
+use testkit::{Cluster, Plan, eventually, patient};
 
 use super::client;
-use crate::common::{LockText, literal};
+use crate::common::{LONG, LockText, literal, ms, renews};
 
 /// Returns whether the body ran without its locks.
 #[distributed_lock(keys = keys.to_vec(), client = client, wait = "3s", guard = held, on_unavailable = "run_unlocked")]
@@ -37,4 +37,24 @@ async fn no_function_runs_unlocked_beside_a_holder_on_a_healthy_shard() {
     for dead in &dead {
         assert!(with(dead).await.unwrap());
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
+async fn frozen_node_costs_no_hold_on_the_other_nodes() {
+    let cluster = Cluster::start();
+    let client = patient(cluster.url()).lease(ms(6_000)).build().unwrap();
+    let (mut on_frozen, mut on_others) = (Vec::new(), Vec::new());
+    // Alternate, so that the holds of all nodes are due together.
+    for node in (0..3).cycle().take(120) {
+        let guard = client.on(&cluster.key_at(node, "frozen")).acquire().await.unwrap();
+        if node == 0 { &mut on_frozen } else { &mut on_others }.push(guard);
+    }
+
+    cluster.server(0).pause();
+
+    let are_lost = async || on_frozen.iter().all(|guard: &LockGuard| guard.is_lost());
+    eventually("the holds on the frozen node are lost", LONG, are_lost).await;
+    renews(&client, on_others.len() as u64).await;
+    assert_eq!(on_others.iter().filter(|guard| guard.is_lost()).count(), 0);
 }
