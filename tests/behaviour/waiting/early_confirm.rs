@@ -1,5 +1,6 @@
 //! With `early_confirm=true`, the first waiter's confirmation waits in Redis for the release.
 
+use distlock::settings::LockFormat;
 use distlock::{LockClient, LockGuard};
 use testkit::{
     CommandLog, Proxy, RedisServer, eventually, free_port, patient, ran_in_own_process, unique_key,
@@ -237,6 +238,8 @@ async fn option_counts_as_an_unused_parameter_wherever_it_cannot_work() {
         with_option("redlock://a,b,c/"),
         LockClient::builder().quorum(nodes),
         with_option("redisson+redis://a/"),
+        with_option("redisson+redis-sentinel://a,b/orders"),
+        with_option("redis://a/").format(LockFormat::Redisson),
         with_option("redis://a/").min_replicas(1),
         with_option("redis://a/").leave_free(ms(10)),
         with_option("memory:"),
