@@ -176,6 +176,25 @@ async fn a_standby_is_left_for_the_primary() {
     assert_eq!(new.get("k").as_deref(), Some("ours"));
 }
 
+/// The server sends its error first, and closes the socket only when the session's process has ended.
+#[tokio::test]
+async fn request_whose_session_is_terminated_finds_its_channel_closed() {
+    let database = Database::new();
+    let terminating = "CREATE FUNCTION terminate() RETURNS trigger LANGUAGE plpgsql AS \
+         $$ BEGIN PERFORM pg_terminate_backend(pg_backend_pid()), pg_sleep(10); RETURN NEW; END $$; \
+         CREATE TRIGGER terminate BEFORE INSERT ON distlock.locks \
+         FOR EACH ROW WHEN (NEW.key = 'k') EXECUTE FUNCTION terminate()";
+    query(&database.url, terminating);
+
+    for _ in 0..10 {
+        let channel = database.backend().open().await.unwrap();
+
+        let error = channel.acquire(&lock("k", "ours"), LEASE).await.unwrap_err();
+
+        assert!(!channel.is_open(), "{error}");
+    }
+}
+
 #[tokio::test]
 async fn a_server_that_is_away_is_named_without_the_password() {
     let url = "postgres://app:secret@%2Fno%2Fsuch%2Ffolder/shop";
