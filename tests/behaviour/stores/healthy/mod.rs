@@ -2,10 +2,12 @@
 //!
 //! This sweep makes try-locks on free keys, because a call that waits hides a failure by retrying. It
 //! tries each [kind of lock](calls::Kind) on each store, at the [moments](sweep::Sweep) at which a
-//! `LockClient` has more to do than usual. Each test prints a table of its results.
+//! `LockClient` has more to do than usual. [`idle`] tries the first call after the store has changed behind
+//! an idle `LockClient`. Each test prints a table of its results.
 //!
 //! The sweep uses the default timeouts, which a busy machine can exceed. So only the tests in `quick`
-//! run by default. `.ci/run all_servers` runs the others, which need Linux, one at a time:
+//! run by default, and one of `idle` with the slow tests. `.ci/run all_servers` runs the others, which need
+//! Linux, one at a time:
 //!
 //! ```sh
 //! ./tests/run --all --test behaviour -- --ignored --test-threads=1 --nocapture healthy::
@@ -57,6 +59,7 @@ macro_rules! sweep {
 mod calls;
 mod connections;
 mod etcd;
+mod idle;
 mod local;
 mod moving_slot;
 mod mysql;
