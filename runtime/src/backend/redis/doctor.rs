@@ -8,9 +8,9 @@ use redis::ConnectionAddr;
 use redis::aio::MultiplexedConnection;
 
 use super::config::RedisConfig;
-use super::connection::dial::{DEFAULT_USER, Dialed, ask};
-use super::connection::failure::explain;
-use super::connection::open::open;
+use super::connection::opening::dial::{DEFAULT_USER, Dialed, ask};
+use super::connection::opening::failure::explain;
+use super::connection::opening::open;
 use super::found::FoundServer;
 use super::server::{Server, Trust};
 use crate::backend::toolkit::reporter::Reporter;

@@ -3,7 +3,7 @@
 use super::config::ClusterConfig;
 use super::topology::{Address, Layout, Topology};
 use crate::backend::redis::command::error;
-use crate::backend::redis::connection::dial::ask;
+use crate::backend::redis::connection::opening::dial::ask;
 use crate::backend::redis::doctor::ExaminedServer;
 use crate::backend::redis::server::Server;
 

@@ -16,8 +16,8 @@ use futures_util::future::join;
 use redis::{ConnectionInfo, PushInfo, PushKind, RedisResult};
 use tokio::sync::watch;
 
-use super::dial::{Dialed, Dialer, ask};
-use super::greeting::Greeting;
+use super::opening::dial::{Dialed, Dialer, ask};
+use super::opening::greeting::Greeting;
 use super::state::EventHandler;
 use crate::backend::redis::command::error;
 use crate::util::timeout::within;

@@ -7,8 +7,8 @@ use redis::{ConnectionInfo, RedisError, RedisResult, Value};
 
 use super::service::{Primary, Sentinels};
 use crate::backend::redis::command::error;
-use crate::backend::redis::connection::dial::{Dialed, Dialer, Pushes};
-use crate::backend::redis::connection::greeting::field;
+use crate::backend::redis::connection::opening::dial::{Dialed, Dialer, Pushes};
+use crate::backend::redis::connection::opening::greeting::field;
 use crate::backend::{StoreError, StoreResult};
 
 /// The outcome of asking a sentinel.

@@ -75,7 +75,7 @@ pub(super) fn questions(server: &Server) -> Vec<Cmd> {
 /// Judges the `replies` to the [`questions`], and records in `server` how far it is trusted: as
 /// `if_unproven`, if no key was taken. `send` carries further self-tests, and the first if there are
 /// no replies yet.
-pub(super) async fn judge<F: Future<Output = StoreResult<Vec<Value>>>>(
+pub(crate) async fn judge<F: Future<Output = StoreResult<Vec<Value>>>>(
     server: &Server,
     address: &str,
     if_unproven: Trust,

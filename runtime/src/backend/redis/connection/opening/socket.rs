@@ -18,10 +18,10 @@ use tokio::net::TcpStream;
 #[cfg(unix)]
 use tokio::net::UnixStream;
 
-use super::abandoned::AbandonedSockets;
-use super::state::ConnectionState;
 #[cfg(feature = "rustls")]
 use super::tls::Encryption;
+use crate::backend::redis::connection::abandoned::AbandonedSockets;
+use crate::backend::redis::connection::state::ConnectionState;
 use crate::backend::toolkit::lookup::lookup;
 use crate::backend::toolkit::tls_parameters::TLS_FEATURES;
 use crate::util::mutex::Mutex;

@@ -1,4 +1,12 @@
-//! Opening a connection: finding the primary, authenticating, the introduction, subscribing.
+//! Opens a connection to the primary. This file runs these steps, and [`failure`] explains their errors:
+//!
+//! 1. [`socket`] opens a socket, which `tls` may encrypt.
+//! 2. [`dial`] authenticates, and starts the task that writes requests and reads replies.
+//! 3. [`introduction`] sends the first requests. They ask for the server's version and role
+//!    ([`greeting`]), the user's [`permissions`], and whether a proxy does [`sharding`]. They also run
+//!    the [`self_test`], which takes a lock to check the server. [`preload`] sends any missing scripts.
+//!
+//! For the driver, a [`Subscription`] opens a second socket concurrently with these steps.
 
 use std::collections::HashSet;
 use std::future::ready;
@@ -10,11 +18,11 @@ use futures_util::future::{Either, select};
 use redis::ConnectionAddr::TcpTls;
 use tokio::time::{Instant, sleep};
 
+use self::dial::{Dialect, Dialed, Dialer};
+use self::failure::explain;
+use self::introduction::{ServerRole, introduce};
 use super::Connection;
-use super::dial::{Dialect, Dialed, Dialer};
-use super::failure::explain;
 use super::in_flight::InFlight;
-use super::introduction::{ServerRole, introduce};
 use super::state::{ConnectionState, EventHandler, PushReceiver};
 use super::subscription::{MOST_DIALS, Subscription};
 use crate::backend::redis::found::FoundServer;
@@ -25,6 +33,18 @@ use crate::backend::{StoreError, StoreErrorKind, StoreResult};
 use crate::util::clock::Clock;
 use crate::util::mutex::Mutex;
 use crate::util::timeout::each_trip_within;
+
+pub(crate) mod dial;
+pub(crate) mod failure;
+pub(crate) mod greeting;
+mod introduction;
+pub(crate) mod permissions;
+mod preload;
+pub(crate) mod self_test;
+mod sharding;
+pub(crate) mod socket;
+#[cfg(feature = "rustls")]
+pub(crate) mod tls;
 
 /// Finds the server, connects, authenticates, checks the user's permissions, loads the scripts, and
 /// subscribes to `channels` on a second socket if there are any: each round trip within the connect

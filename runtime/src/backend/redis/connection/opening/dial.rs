@@ -9,9 +9,9 @@ use redis::{
     RedisResult, Value,
 };
 
-use super::io_task::IoTask;
 use super::socket::{Socket, Sockets};
 use crate::backend::redis::command::error;
+use crate::backend::redis::connection::io_task::IoTask;
 use crate::util::mutex::Mutex;
 
 /// Opens connections. Its clones share what they learn about each address.
