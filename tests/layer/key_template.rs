@@ -1,9 +1,11 @@
 //! Errors for key templates that are invalid, or that a request cannot fill; spellings of a value.
 
 use axum::Router;
+use axum::body::Body;
 use axum::routing::post as on_post;
 use distlock::layer::{LockLayer, RequestHead};
 use distlock::{HeldLock, LockClient, LockError, LockErrorKind, LockKey, lock_key};
+use http::{HeaderValue, Request, StatusCode};
 
 use crate::kit::{ask, post, with_header};
 
@@ -54,6 +56,35 @@ async fn padding_of_binary_metadata_is_part_of_the_key_unless_a_function_trims_i
         assert_eq!(unpadded.text(), "layer:Bw");
         assert_eq!(padded.text() == unpadded.text(), is_one_lock, "{}", padded.text());
     }
+}
+
+#[tokio::test]
+async fn header_in_utf8_gives_the_same_key_as_a_path() {
+    let client = LockClient::in_memory();
+    for template in ["layer:<user>", "layer:<header:remote-user>"] {
+        let key_of = |held: HeldLock| async move { held.key().to_owned() };
+        let route = on_post(key_of).route_layer(LockLayer::new(&client, template));
+        let app = Router::new().route("/{user}", route);
+
+        let answer = ask(&app, from_user("/j%C3%B6rg%E2%82%AC", "jörg€".as_bytes())).await;
+
+        assert_eq!(answer.status, StatusCode::OK, "{template}");
+        assert_eq!(answer.text(), "layer:jörg%E2%82%AC", "{template}");
+    }
+}
+
+#[tokio::test]
+async fn header_that_is_not_utf8_is_refused() {
+    let layer = LockLayer::new(&LockClient::in_memory(), "layer:<header:remote-user>");
+    let app = Router::new().route("/", on_post(async || ()).route_layer(layer));
+
+    assert_eq!(ask(&app, from_user("/", b"j\xF6rg")).await.status, StatusCode::BAD_REQUEST);
+}
+
+fn from_user(uri: &str, name: &[u8]) -> Request<Body> {
+    let mut request = post(uri);
+    request.headers_mut().insert("remote-user", HeaderValue::from_bytes(name).unwrap());
+    request
 }
 
 #[tokio::test]

@@ -86,7 +86,7 @@ impl<'a> RequestHead<'a> {
     ///
     /// # Errors
     ///
-    /// `InvalidKey`: the header is missing, repeated, or not visible ASCII.
+    /// `InvalidKey`: the header is missing, repeated, or not UTF-8.
     pub fn header(&self, name: &str) -> Result<&'a str, LockError> {
         if name.eq_ignore_ascii_case("host")
             && !self.headers().contains_key(name)
@@ -95,7 +95,8 @@ impl<'a> RequestHead<'a> {
             return Ok(authority.as_str());
         }
         let value = only(self.parts.headers.get_all(name).iter(), format_args!("header `{name}`"))?;
-        value.to_str().map_err(|_| invalid(format!("the header `{name}` is not ASCII text")))
+        str::from_utf8(value.as_bytes())
+            .map_err(|_| invalid(format!("the header `{name}` is not UTF-8")))
     }
 
     /// Returns the single value of a query field, decoded.
