@@ -5,9 +5,11 @@ use proc_macro2::{Group, Ident, TokenStream, TokenTree};
 use quote::{ToTokens, quote};
 use syn::ext::IdentExt;
 use syn::parse::{ParseStream, Parser};
+use syn::visit_mut::VisitMut;
 use syn::{Error, Expr, ExprLit, Lit, Result, Token};
 
 use crate::diagnostics::{Errors, did_you_mean, list};
+use crate::grouping::{Ungroup, parenthesize};
 use crate::options::Macro;
 
 /// The options in the attribute's parentheses, in any order.
@@ -23,6 +25,8 @@ pub(crate) struct Args {
 pub(crate) struct Arg {
     pub(crate) name: Ident,
     pub(crate) value: Expr,
+    /// Whether the whole value is one variable of a `macro_rules!`.
+    pub(crate) is_variable: bool,
 }
 
 impl Args {
@@ -115,14 +119,12 @@ fn rename_self(tokens: TokenStream, receiver: &Ident) -> TokenStream {
             other => other,
         }
     };
-    tokens.into_iter().map(rename).collect()
+    parenthesize(tokens).into_iter().map(rename).collect()
 }
 
-/// Returns `value` if it is a literal, also inside the invisible group of a `macro_rules!`
-/// variable.
+/// Returns `value` if it is a literal.
 pub(crate) fn literal(value: &Expr) -> Option<&Lit> {
     match value {
-        Expr::Group(group) => literal(&group.expr),
         Expr::Lit(ExprLit { attrs, lit }) if attrs.is_empty() => Some(lit),
         _ => None,
     }
@@ -153,7 +155,10 @@ fn parse_pair(input: ParseStream<'_>) -> Result<Arg> {
     if input.is_empty() || input.peek(Token![,]) {
         return Err(Error::new_spanned(equals, format!("`{name}` needs a value after the `=`")));
     }
-    Ok(Arg { name, value: input.parse()? })
+    let mut value = input.parse()?;
+    let is_variable = matches!(value, Expr::Group(_));
+    Ungroup.visit_expr_mut(&mut value);
+    Ok(Arg { name, value, is_variable })
 }
 
 fn unknown(name: &Ident, target: Macro) -> Error {

@@ -9,7 +9,10 @@ use quote::{ToTokens, quote};
 use syn::parse::{ParseStream, Parser};
 use syn::punctuated::Punctuated;
 use syn::spanned::Spanned;
+use syn::visit_mut::VisitMut;
 use syn::{Attribute, Expr, Meta, MetaList, Token, parse_quote};
+
+use crate::grouping::Ungroup;
 
 /// The conditions and lint levels among `attrs`, which apply to all code generated for their owner.
 pub(crate) fn inherited(attrs: &[Attribute]) -> Vec<Attribute> {
@@ -45,7 +48,11 @@ pub(crate) fn allow_expected(attrs: &mut Vec<Attribute>) {
 pub(crate) fn split(element: &Expr) -> (Vec<Attribute>, Expr) {
     let parser = |input: ParseStream<'_>| Ok((input.call(Attribute::parse_outer)?, input.parse()?));
     let split = parser.parse2(element.to_token_stream()).ok();
-    split.filter(|(attrs, _)| !attrs.is_empty()).unwrap_or_else(|| (Vec::new(), element.clone()))
+    let split = split.filter(|(attrs, _)| !attrs.is_empty());
+    let (attrs, mut value) = split.unwrap_or_else(|| (Vec::new(), element.clone()));
+    // A variable with attributes still has its group.
+    Ungroup.visit_expr_mut(&mut value);
+    (attrs, value)
 }
 
 /// Replaces or removes each attribute. One inside a `cfg_attr` keeps its condition.

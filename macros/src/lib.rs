@@ -11,6 +11,7 @@ mod diagnostics;
 mod expand;
 mod failure;
 mod function;
+mod grouping;
 mod key;
 mod lock_key;
 mod lock_template;

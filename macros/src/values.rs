@@ -148,9 +148,5 @@ pub(crate) fn name(arg: &Arg, errors: &mut Errors) -> Option<Expr> {
 /// There, `if a { 1 } else { 2 } * 60` would be read as two statements. syn prints a statement with
 /// parentheses only where it needs them, so no lint fires, and type errors still point at the value.
 pub(crate) fn tail(value: &Expr) -> TokenStream {
-    match value {
-        // An expression that `macro_rules!` has passed on.
-        Expr::Group(group) => tail(&group.expr),
-        _ => Stmt::Expr(value.clone(), None).into_token_stream(),
-    }
+    Stmt::Expr(value.clone(), None).into_token_stream()
 }
