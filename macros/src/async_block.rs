@@ -8,14 +8,17 @@
 //! would run without the lock, so no other shape is accepted.
 
 use proc_macro2::{Span, TokenStream};
-use quote::quote;
+use quote::{TokenStreamExt, quote};
 use syn::parse::{ParseStream, Parser};
-use syn::{GenericArgument, PathArguments, Token, Type, TypeParamBound, braced, token};
+use syn::{Attribute, GenericArgument, PathArguments, Token, Type, TypeParamBound, braced, token};
+
+use crate::statements;
 
 /// The `async move` block that is the whole body of a function.
 pub(crate) struct AsyncBlock {
     keywords: TokenStream,
     brace: token::Brace,
+    inner_attrs: Vec<Attribute>,
     pub(crate) output: Type,
     pub(crate) body: TokenStream,
 }
@@ -29,8 +32,9 @@ impl AsyncBlock {
             let capture: Token![move] = input.parse()?;
             let content;
             let brace = braced!(content in input);
-            let body = content.parse()?;
-            Ok(Self { keywords: quote!(#asyncness #capture), brace, output, body })
+            let inner_attrs = content.call(Attribute::parse_inner)?;
+            let body = content.call(statements::parse)?;
+            Ok(Self { keywords: quote!(#asyncness #capture), brace, inner_attrs, output, body })
         };
         parser.parse2(body.clone()).ok()
     }
@@ -43,7 +47,10 @@ impl AsyncBlock {
     /// The block with another body in the same braces.
     pub(crate) fn with_body(&self, body: TokenStream) -> TokenStream {
         let mut tokens = self.keywords.clone();
-        self.brace.surround(&mut tokens, |tokens| tokens.extend(body));
+        self.brace.surround(&mut tokens, |tokens| {
+            tokens.append_all(&self.inner_attrs);
+            tokens.extend(body);
+        });
         tokens
     }
 }

@@ -15,10 +15,8 @@
 
 use proc_macro2::{Delimiter, Group, Ident, Span, TokenStream, TokenTree};
 use quote::{ToTokens, quote, quote_spanned};
-use syn::parse::discouraged::Speculative;
-use syn::parse::{ParseStream, Parser};
 use syn::visit_mut::{self, VisitMut};
-use syn::{ReturnType, Signature, Stmt, Type};
+use syn::{ReturnType, Signature, Type};
 
 use crate::check::{Fallback, Keys, OnUnavailable, Plan};
 use crate::failure::{failed, refused_inside};
@@ -26,6 +24,7 @@ use crate::function::Kind;
 use crate::params::{Params, Words};
 use crate::placeholder::generated_at;
 use crate::spans::{call, located, spans_of};
+use crate::statements::split_items;
 use crate::values::tail;
 
 /// The code to be locked.
@@ -180,8 +179,10 @@ fn body(plan: &Plan, site: &Site<'_>, output: &TokenStream, takes_refusal: bool)
     let refused = takes_refusal.then(|| refused_inside(plan, output));
     // Keep leading items before all statements, as clippy requires.
     let (items, body) = split_items(&site.body);
-    let mut block =
-        Group::new(Delimiter::Brace, quote!(#items #fake_return #captures #refused #guard #body));
+    let mut block = Group::new(
+        Delimiter::Brace,
+        quote!(#(#items)* #fake_return #captures #refused #guard #body),
+    );
     if guard.is_some() || site.params.destructures_any() {
         // Our variables in this block must outlive the temporaries of the body's tail expression, as
         // parameters do. Our edition guarantees this, and a block takes its edition from its span.
@@ -196,22 +197,6 @@ fn body(plan: &Plan, site: &Site<'_>, output: &TokenStream, takes_refusal: bool)
         Kind::Async => quote_spanned!(site.keywords_at=> async move #block),
         Kind::Sync => quote_spanned!(site.keywords_at=> move || -> #output #block),
     }
-}
-
-/// Splits a body into the items that it begins with, and the rest.
-fn split_items(body: &TokenStream) -> (TokenStream, TokenStream) {
-    let parser = |input: ParseStream<'_>| {
-        let mut items = TokenStream::new();
-        loop {
-            let ahead = input.fork();
-            let Ok(Stmt::Item(item)) = ahead.parse() else { break };
-            item.to_tokens(&mut items);
-            input.advance_to(&ahead);
-        }
-        Ok((items, input.parse()?))
-    };
-    // Leave syntax errors for the compiler to report.
-    parser.parse2(body.clone()).unwrap_or_else(|_| (TokenStream::new(), body.clone()))
 }
 
 /// Generates a compile-time check that a sync function does not return a future. Only needed with a

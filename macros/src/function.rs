@@ -3,6 +3,7 @@
 use proc_macro2::{Ident, Span, TokenStream, TokenTree};
 use quote::{ToTokens, TokenStreamExt, quote};
 use syn::parse::{ParseStream, Parser};
+use syn::visit_mut::VisitMut;
 use syn::{
     Attribute, Error, FnArg, GenericArgument, PatType, PathArguments, Receiver, Result, ReturnType,
     Signature, Token, Type, Visibility, braced, token,
@@ -11,6 +12,8 @@ use syn::{
 use crate::attrs::allow_expected;
 use crate::boxed::{has_bound, is_boxed};
 use crate::diagnostics::Errors;
+use crate::grouping::Ungroup;
+use crate::statements;
 
 /// How a function runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,6 +44,10 @@ impl Function {
                 if input.peek(Token![default]) { Some(input.parse()?) } else { None };
             refuse_other_item(input)?;
             let mut sig: Signature = input.parse()?;
+            // `#[async_trait]` has lost the grouping in the trait, which this signature must match.
+            if !is_boxed(&sig) {
+                Ungroup.visit_signature_mut(&mut sig);
+            }
             for FnArg::Receiver(Receiver { attrs, .. }) | FnArg::Typed(PatType { attrs, .. }) in
                 &mut sig.inputs
             {
@@ -56,7 +63,7 @@ impl Function {
             let content;
             let brace = braced!(content in input);
             let inner_attrs = content.call(Attribute::parse_inner)?;
-            let body = content.parse()?;
+            let body = content.call(statements::parse)?;
             Ok(Self { attrs, vis, defaultness, sig, brace, inner_attrs, body })
         };
         parser.parse2(item)

@@ -21,6 +21,7 @@ mod pattern;
 mod placeholder;
 mod settings;
 mod spans;
+mod statements;
 mod values;
 mod warnings;
 

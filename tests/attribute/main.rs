@@ -10,7 +10,7 @@
 //! | `parameters` | patterns, placeholders into them, and when arguments are dropped |
 //! | `shapes` | receivers, generics, borrows, every way out of a function |
 //! | `syntax` | values, names and types whose spelling could mislead the macro |
-//! | `variables_in_options` | the variables of a `macro_rules!`, which must keep their grouping |
+//! | `variables_in_options`, `variables_in_functions` | the variables of a `macro_rules!`, which must keep their grouping |
 //! | `temporaries` | mutex guards in options and placeholders, and the order of evaluation |
 //! | `stacking` | recursion, several attributes, macros, `Send` |
 //! | `conditional` | `cfg`, `cfg_attr` and `deprecated`, in each of the macros |
@@ -53,6 +53,7 @@ mod stacking;
 mod sync;
 mod syntax;
 mod temporaries;
+mod variables_in_functions;
 mod variables_in_options;
 mod without_effect;
 

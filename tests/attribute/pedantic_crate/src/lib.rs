@@ -22,5 +22,6 @@ pub mod boxed;
 pub mod hostile;
 pub mod reexported;
 pub mod shapes;
+pub mod variables;
 
 pub use pedantic_prelude;
