@@ -1,115 +1,136 @@
-//! The manual's table of log events is complete, and gives each event its level.
+//! The manual quotes the opening words of every log message, so that a search for a log line finds its remedy.
 
+use std::collections::BTreeSet;
 use std::fs;
+use std::path::Path;
 
 use testkit::repository;
 
 #[test]
-fn page_on_metrics_lists_every_log_event() {
-    let events = events();
+fn page_on_metrics_quotes_every_log_message() {
+    let quotes = quotes();
+    let mut messages = messages();
 
-    let mut unlisted = LISTED.to_vec();
-    for (function, level) in &events {
-        let at = unlisted.iter().position(|(listed, _)| listed == function);
-        let at = at.unwrap_or_else(|| panic!("add the event of {function} to metrics.md and here"));
-        let (_, words) = unlisted.remove(at);
-        assert!(rows_of(level).contains(words), "metrics.md has no {level} event {words:?}");
-    }
-    assert!(unlisted.is_empty(), "these events are no longer logged: {unlisted:?}");
+    messages.retain(|message| !quotes.iter().any(|quote| message.begins_with(quote)));
+
+    assert!(messages.is_empty(), "quote the opening words of these in metrics.md: {messages:#?}");
 }
 
-/// The function and the level of each `event!` in `observe/telemetry/`.
-fn events() -> Vec<(String, String)> {
-    let mut events = Vec::new();
-    for file in fs::read_dir(repository().join("runtime/src/observe/telemetry")).unwrap() {
-        let source = fs::read_to_string(file.unwrap().path()).unwrap();
-        for function in source.split(" fn ").skip(1) {
-            let name = function.split(['(', '<']).next().unwrap();
-            for event in function.split("event!(").skip(1) {
-                let (level, _) = event.split_once(',').unwrap();
-                events.push((name.to_owned(), level.trim().to_owned()));
+#[test]
+fn each_quote_on_the_page_on_metrics_begins_one_log_message() {
+    let messages = messages();
+    let mut quotes = quotes();
+
+    quotes.retain(|quote| messages.iter().filter(|it| it.begins_with(quote)).count() != 1);
+
+    assert!(quotes.is_empty(), "in metrics.md, these begin no message, or several: {quotes:#?}");
+}
+
+/// A message, or a quote of one.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Message {
+    /// Its level, or [`REASON`].
+    table: String,
+    text: String,
+}
+
+impl Message {
+    fn begins_with(&self, quote: &Self) -> bool {
+        self.table == quote.table && self.text.starts_with(&quote.text)
+    }
+}
+
+/// The quotes in the first column of each table on logs. The table's header quotes its level.
+fn quotes() -> Vec<Message> {
+    let page = fs::read_to_string(repository().join("runtime/docs/metrics.md")).unwrap();
+    let (_, logs) = page.split_once("\n## Logs\n").unwrap();
+    let mut quotes = Vec::new();
+    for table in logs.split("\n\n").filter(|block| block.starts_with('|')) {
+        let cells = table.lines().map(|row| row.split('|').nth(1).unwrap());
+        let mut quoted = cells.flat_map(|cell| cell.split('`').skip(1).step_by(2));
+        let table = quoted.next().unwrap();
+        quotes.extend(quoted.map(|text| Message { table: table.into(), text: text.into() }));
+    }
+    quotes
+}
+
+/// Every message in the library's source.
+fn messages() -> BTreeSet<Message> {
+    let mut messages = BTreeSet::new();
+    collect(&repository().join("runtime/src"), &mut messages);
+    messages
+}
+
+fn collect(path: &Path, messages: &mut BTreeSet<Message>) {
+    if path.is_dir() {
+        for entry in fs::read_dir(path).unwrap() {
+            collect(&entry.unwrap().path(), messages);
+        }
+        return;
+    }
+    if path.extension().is_none_or(|extension| extension != "rs") {
+        return;
+    }
+    let source = fs::read_to_string(path).unwrap();
+    for (call, table) in CALLS {
+        for (at, _) in source.match_indices(call) {
+            let (before, arguments) = (&source[..at], source[at + call.len()..].trim_start());
+            let level = || LEVELS.into_iter().find(|level| arguments.starts_with(level));
+            // Without a level, this is the definition of a macro.
+            let Some(table) = table.or_else(level) else { continue };
+            // These two files only pass on the text that a store gives them.
+            let passes_on = ["postgres/shared.rs", "telemetry/setup.rs"];
+            if table != REASON || !passes_on.iter().any(|file| path.ends_with(file)) {
+                messages
+                    .insert(Message { table: table.into(), text: text(path, before, arguments) });
             }
         }
     }
-    events
 }
 
-/// The rows of the table from the one that names `level` up to the next level.
-fn rows_of(level: &str) -> String {
-    let page = fs::read_to_string(repository().join("runtime/docs/metrics.md")).unwrap();
-    let (_, rows) = page.split_once(&format!("\n| `{level}` |")).unwrap();
-    let table = rows.split("\n\n").next().unwrap();
-    table.split("\n| `").next().unwrap().to_owned()
+/// The message among the `arguments` of a call, which comes after the code `before` in the file `path`.
+/// It is the first string, or else a constant or a variable `text`. Values are replaced by `…`.
+fn text(path: &Path, before: &str, arguments: &str) -> String {
+    let arguments = arguments.split_once(");").map_or(arguments, |(inside, _)| inside);
+    let defined = |start: &str| before.rsplit_once(start).and_then(|(_, rest)| first_string(rest));
+    let text = match first_string(arguments).as_deref() {
+        Some("{TEXT}") => defined("const TEXT"),
+        Some("{text}") => defined("let text"),
+        Some(text) => Some(text.to_owned()),
+        None if arguments.contains("text") => defined("let text"),
+        None => constant_beside(path, arguments.split('.').next().unwrap()),
+    };
+    let text = text.unwrap_or_else(|| panic!("{}: no message in {arguments}", path.display()));
+    let mut parts = text.split('{');
+    let start = parts.next().unwrap().to_owned();
+    parts.fold(start, |text, part| text + "…" + part.split_once('}').map_or(part, |(_, rest)| rest))
 }
 
-/// For each event, the function that logs it, and words with which the page describes it. The
-/// events of one function are in the order of its source.
-const LISTED: &[(&str, &str)] = &[
-    ("acquired", "a lock was acquired"),
-    ("ambiguous_placeholder", "key is ambiguous"),
-    ("at_with_another_schedule", "combines `at` with another schedule"),
-    ("braces_in_route_key", "braces instead of a placeholder"),
-    ("clock_set_back", "clock was set back"),
-    ("cron_in_doubt", "expression that is ambiguous"),
-    ("cron_step_oversized", "a step larger than its field"),
-    ("duty_abandoned", "`run` ends with an error"),
-    ("early_confirmation_failed", "`early_confirm` does not work"),
-    ("ended", "given up at shutdown"),
-    ("ended", "a lock was lost"),
-    ("error_replaced", "a permanent error"),
-    ("error_replaced", "instead of the error `ShutDown`"),
-    ("first_attempt_failed", "failed its first attempt"),
-    ("following", "follows"),
-    ("function_dropped", "cancelled before it finished"),
-    ("ignored_parameters", "URL parameters are ignored"),
-    ("job_cannot_work", "refuses a job at its start"),
-    ("job_has_clients_max_hold", "inherits `max_hold`"),
-    ("job_started", "A job has started"),
-    ("job_unreachable", "a job cannot reach the store"),
-    ("key_function_failed", "a key function rejected"),
-    ("leader_unreachable", "a candidate cannot reach the store"),
-    ("leading", "this process leads"),
-    ("min_hold_ignored", "different values of `min_hold`"),
-    ("nested_call_refused", "shutdown refused a lock"),
-    ("no_tick_due", "no tick was due"),
-    ("no_tick_left", "no ticks left"),
-    ("nodes_on_one_server", "two nodes of a quorum"),
-    ("odd_namespace", "invisible characters"),
-    ("odd_path", "the URL's path"),
-    ("outermost_call_lacks", "the outermost call on its key lacks"),
-    ("overloaded", "keeps refusing callers"),
-    ("overlong", "far longer than usual"),
-    ("release_found_gone", "found the lock gone"),
-    ("release_unanswered", "was refused"),
-    ("release_unanswered", "a release got no reply"),
-    ("released", "acquired or released"),
-    ("renewal_failed", "a renewal failed"),
-    ("request_rejected", "rejected a request"),
-    ("retry_errors_ignored", "`retry_errors` is ignored"),
-    ("route_misconfigured", "lock is misconfigured"),
-    ("run_may_hang", "a run that may hang"),
-    ("runs_unlocked", "a function ran without its lock"),
-    ("schema_without_namespace", "selects a schema"),
-    ("signal_overruled", "`on_lost` has no effect"),
-    ("stepped_down", "no longer leads"),
-    ("store_back", "or is back"),
-    ("store_lost", "failed without an outage"),
-    ("store_lost", "has become unreachable"),
-    ("store_too_slow", "too slow for the calls"),
-    ("store_warning", "puts locks at risk"),
-    ("store_warning", "a node of a cluster"),
-    ("store_warning", "read-only by default"),
-    ("strict_release_unawaited", "value is not `Send`"),
-    ("subscription_failed", "waiters must poll"),
-    ("task_refused", "its lock had already ended"),
-    ("term_failed", "the work failed"),
-    ("term_lost", "a leader lost its lock"),
-    ("tick_failed", "the work failed"),
-    ("tick_served", "a job has run"),
-    ("tick_skipped", "skipped ticks"),
-    ("ticks_missed", "skipped ticks"),
-    ("unannounced", "waiters must poll"),
-    ("unmatched_request_handled", "matched no route"),
-    ("unreadable_response_timeout", "URL parameters are ignored"),
-    ("unreadable_timeout", "URL parameters are ignored"),
+/// The string constant `name`, from a file in the folder of `path`.
+fn constant_beside(path: &Path, name: &str) -> Option<String> {
+    fs::read_dir(path.parent().unwrap()).unwrap().find_map(|entry| {
+        let source = fs::read_to_string(entry.unwrap().path()).ok()?;
+        first_string(source.split_once(&format!("const {name}:"))?.1)
+    })
+}
+
+/// The first string literal in `code`, up to any escaped quote, with its lines joined.
+fn first_string(code: &str) -> Option<String> {
+    let literal = code.split('"').nth(1)?;
+    Some(literal.split("\\\n").map(str::trim_start).collect())
+}
+
+/// The code that logs a message, and the message's table unless the first argument is its level.
+const CALLS: [(&str, Option<&str>); 6] = [
+    ("event!(", None),
+    ("within_limit!(", None),
+    ("tracing::error!(", Some("ERROR")),
+    ("tracing::warn!(", Some("WARN")),
+    ("StoreWarning::Setting {", Some(REASON)),
+    ("shared.warn(", Some(REASON)),
 ];
+
+const LEVELS: [&str; 5] = ["ERROR", "WARN", "INFO", "DEBUG", "TRACE"];
+
+/// The field with the text of a `StoreWarning::Setting`. All those warnings have the same message.
+const REASON: &str = "distlock.reason";
