@@ -8,6 +8,7 @@ mod java_format;
 mod moving_slots;
 mod plain_url;
 mod requests;
+mod valkey_9;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
