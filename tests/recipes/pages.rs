@@ -142,7 +142,7 @@ pub(crate) fn blocks(page: &str, language: &str) -> Vec<String> {
 
 /// A cell of the table of recipes by faults. Faults with the same results share a column.
 pub(crate) fn cell(title: &str, column: &str) -> String {
-    let text = read("runtime/docs/how-it-is-tested.md");
+    let text = read("tests/recipes/README.md");
     let row = |title: &str| {
         let line = text.lines().find(|line| line.starts_with(&format!("| {title} |")));
         line.unwrap_or_else(|| panic!("the page has no row {title}")).split('|').map(str::trim)

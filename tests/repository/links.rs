@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use testkit::repository;
 
 /// Pages that are read in the repository only.
-const REPOSITORY: [&str; 11] = [
+const REPOSITORY: [&str; 12] = [
     "README.md",
     "README.zh-CN.md",
     "CHANGELOG.md",
@@ -20,6 +20,7 @@ const REPOSITORY: [&str; 11] = [
     "runtime/ARCHITECTURE.md",
     "runtime/docs/zh-CN/getting-started.md",
     "tests/README.md",
+    "tests/recipes/README.md",
 ];
 
 #[test]
