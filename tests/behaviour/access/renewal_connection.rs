@@ -8,6 +8,7 @@ use distlock::settings::LockClientBuilder;
 use distlock::{LockClient, LockErrorKind, LockGuard};
 use testkit::{
     Cluster, Plan, Proxy, RedisServer, SentinelSetup, StoreServer, eventually, patient, unique_key,
+    wait_for_replication,
 };
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::{sleep, timeout};
@@ -80,11 +81,8 @@ async fn full_server_renews_a_redisson_lock_on_the_connection_of_a_caller() {
 async fn full_primary_with_replicas_renews_on_the_connection_of_a_caller() {
     let primary = RedisServer::with_arguments(&["--repl-diskless-sync-delay", "0"]);
     let port = primary.port().to_string();
-    let _replica = RedisServer::with_arguments(&["--replicaof", "127.0.0.1", &port]);
-    eventually("the replica follows", LONG, async || {
-        primary.run::<String>(&["INFO", "replication"]).contains("state=online")
-    })
-    .await;
+    let replica = RedisServer::with_arguments(&["--replicaof", "127.0.0.1", &port]);
+    wait_for_replication(&primary, &replica, None);
     let builder = patient(primary.url()).min_replicas(1);
     is_renewed_after(builder, "full", || take_no_more_clients(&primary)).await;
 }

@@ -7,7 +7,8 @@ use distlock::testing::MemoryStore;
 use distlock::{LockClient, LockErrorKind};
 use redis::AsyncCommands;
 use testkit::{
-    Cluster, Plan, Proxy, RedisServer, SentinelSetup, eventually, patient, unique_key, woken_within,
+    Cluster, Plan, Proxy, RedisServer, SentinelSetup, eventually, patient, unique_key,
+    wait_for_replication, woken_within,
 };
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
@@ -23,17 +24,11 @@ struct Pair {
 }
 
 impl Pair {
-    async fn start() -> Self {
+    fn start() -> Self {
         let primary = RedisServer::with_arguments(&["--repl-diskless-sync-delay", "0"]);
         let port = primary.port().to_string();
         let replica = RedisServer::with_arguments(&["--replicaof", "127.0.0.1", &port]);
-        let mut connection = replica.connection().await;
-        eventually("the replica follows", SOON, async || {
-            let info: String =
-                redis::cmd("INFO").arg("replication").query_async(&mut connection).await.unwrap();
-            info.contains("master_link_status:up")
-        })
-        .await;
+        wait_for_replication(&primary, &replica, None);
         Self { primary, replica }
     }
 
@@ -67,7 +62,7 @@ async fn run(server: &RedisServer, words: &[&str]) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn lock_counts_once_the_replica_has_it() {
-    let pair = Pair::start().await;
+    let pair = Pair::start();
     let client = pair.client(1);
     let guard = client.on("both").lease(RENEWED).fencing().acquire().await.unwrap();
     let mut replica = pair.replica.connection().await;
@@ -89,7 +84,7 @@ async fn lock_counts_once_the_replica_has_it() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn lock_that_the_replica_does_not_get_is_an_error_and_leaves_nothing() {
-    let pair = Pair::start().await;
+    let pair = Pair::start();
     let (client, inside) = (pair.client(1), Inside::default());
     client.on("warm").run(|_| async {}).await.unwrap();
     pair.replica.pause();
@@ -116,7 +111,7 @@ async fn lock_that_the_replica_does_not_get_is_an_error_and_leaves_nothing() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn failover_to_a_replica_that_lags_forgets_a_lock_that_was_not_waited_for() {
-    let pair = Pair::start().await;
+    let pair = Pair::start();
     let client = pair.client(0);
     pair.stop_replication().await;
     let first = client.on("forgotten").lease(ms(20_000)).acquire().await.unwrap();
@@ -133,7 +128,7 @@ async fn failover_to_a_replica_that_lags_forgets_a_lock_that_was_not_waited_for(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn failover_to_a_replica_that_was_waited_for_makes_no_two_holders() {
-    let pair = Pair::start().await;
+    let pair = Pair::start();
     let client = pair.client(1);
     let lease = ms(1_500);
     let (tell, told) = oneshot::channel();
@@ -162,7 +157,7 @@ async fn failover_to_a_replica_that_was_waited_for_makes_no_two_holders() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn many_locks_are_waited_for_together() {
-    let pair = Pair::start().await;
+    let pair = Pair::start();
     let client = pair.client(1);
     client.on("warm").run(|_| async {}).await.unwrap();
     run(&pair.primary, &["CONFIG", "RESETSTAT"]).await;

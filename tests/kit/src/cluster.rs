@@ -12,6 +12,7 @@ use super::eventually::eventually_blocking;
 use super::port::free_port;
 use super::proxy::Proxy;
 use super::redis_server::{Data, RedisServer};
+use super::replication::wait_for_replication;
 
 /// A running cluster; dropping it stops its servers. Its methods block, some for seconds.
 #[derive(Debug)]
@@ -96,8 +97,8 @@ impl Cluster {
         eventually_blocking("the primary serves, and knows its replica", LIMIT, || {
             primary.run::<String>(&["CLUSTER", "INFO"]).contains("cluster_state:ok")
                 && primary.run::<String>(&["CLUSTER", "NODES"]).contains("slave")
-                && replica.run::<String>(&["INFO", "replication"]).contains("master_link_status:up")
         });
+        wait_for_replication(primary, replica, None);
         nodes
     }
 
@@ -139,10 +140,8 @@ impl Cluster {
                 info.contains("cluster_state:ok") && info.contains(&all) && self.agrees(server)
             })
         });
-        for replica in &self.servers[PRIMARIES..] {
-            eventually_blocking("the replica is in step", LIMIT, || {
-                replica.run::<String>(&["INFO", "replication"]).contains("master_link_status:up")
-            });
+        for (primary, replica) in self.servers.iter().zip(&self.servers[PRIMARIES..]) {
+            wait_for_replication(primary, replica, None);
         }
     }
 

@@ -10,6 +10,7 @@ use redis::{FromRedisValue, RedisResult};
 use super::port::free_port;
 use super::query::query;
 use super::redis_server::{Data, RedisServer};
+use super::replication::wait_for_replication;
 
 /// The servers and sentinels of one service. All stop on drop.
 ///
@@ -48,8 +49,8 @@ impl SentinelSetup {
         Self::with(SentinelOptions::default())
     }
 
-    /// Starts the service, and waits until the sentinels know each other and the replicas are in
-    /// sync.
+    /// Starts the service, and waits until the sentinels know each other and the replicas receive
+    /// writes.
     pub fn with(options: SentinelOptions) -> Self {
         let mut arguments = vec!["--repl-diskless-sync-delay", "0"];
         arguments.extend(options.arguments.iter().map(String::as_str));
@@ -63,6 +64,10 @@ impl SentinelSetup {
             setup.follow(replica, 0);
         }
         setup.wait_for_replicas(0);
+        let password = setup.options.passwords.as_ref().map(|(servers, _)| servers.as_str());
+        for replica in &setup.servers[1..] {
+            wait_for_replication(&setup.servers[0], replica, password);
+        }
         let ports: Vec<_> = (0..SENTINELS).map(|_| free_port()).collect();
         let arguments: Vec<_> = setup.options.arguments.iter().map(String::as_str).collect();
         let start = |index: usize| {

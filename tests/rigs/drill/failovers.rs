@@ -4,9 +4,8 @@
 //! servers at the addresses that these announce, and so have no proxies.
 
 use std::cell::Cell;
-use std::time::Duration;
 
-use testkit::{Cluster, Migration, Plan, RedisServer, SentinelSetup, eventually_blocking};
+use testkit::{Cluster, Migration, Plan, SentinelSetup};
 
 use crate::fault::{Fault, Kind};
 use crate::work;
@@ -29,10 +28,7 @@ pub(crate) struct Clustered {
 
 impl UnderSentinel {
     pub(crate) fn start() -> Self {
-        let setup = SentinelSetup::start();
-        let (primary, replicas) = setup.servers().split_at(1);
-        wait_for_replication(primary, &Vec::from_iter(replicas));
-        Self { setup, former: Cell::default() }
+        Self { setup: SentinelSetup::start(), former: Cell::default() }
     }
 
     pub(crate) fn begin(&self, fault: &Fault) {
@@ -54,9 +50,6 @@ impl UnderSentinel {
 impl Clustered {
     pub(crate) fn start() -> Self {
         let cluster = Cluster::planned(Plan { replicas: true, ..Plan::default() });
-        let shards = cluster.primaries().len();
-        let replicas = Vec::from_iter((shards..2 * shards).map(|index| cluster.server(index)));
-        wait_for_replication(cluster.primaries(), &replicas);
         Self { cluster, former: Cell::default() }
     }
 
@@ -94,19 +87,4 @@ impl Clustered {
         let to = self.cluster.primary_of((from + 1) % self.cluster.primaries().len());
         self.cluster.begin_to_move(work::key(fault.key).as_str(), from, to)
     }
-}
-
-/// Waits until a write has reached every replica. It empties the `primaries`, so call it before any lock.
-///
-/// Redis reports a new replica as online up to a second before it sends that replica any write. A call that
-/// waits for replicas would fail in that time, although the drill has caused no fault.
-fn wait_for_replication(primaries: &[RedisServer], replicas: &[&RedisServer]) {
-    eventually_blocking("the replicas receive writes", Duration::from_secs(30), || {
-        // This write needs no key of the primary's slots, and leaves nothing behind.
-        for primary in primaries {
-            primary.run::<()>(&["FLUSHALL"]);
-        }
-        let commands = |replica: &RedisServer| replica.run::<String>(&["INFO", "commandstats"]);
-        replicas.iter().all(|replica| commands(replica).contains("cmdstat_flushall"))
-    });
 }
