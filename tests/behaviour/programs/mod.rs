@@ -1,6 +1,7 @@
 //! The program around a client: its threads, runtimes, forks and end.
 
 mod blocking;
+mod cancelled_on_quorum;
 #[cfg(unix)]
 mod forks;
 mod misuse;

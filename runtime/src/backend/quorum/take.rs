@@ -276,12 +276,12 @@ impl Taking {
                 }
             }
             Err(error) => {
-                if error.kind == StoreErrorKind::Unavailable {
+                if error.kind == StoreErrorKind::Unavailable && !error.is_unsent {
                     drop(guard);
                     self.silent.push(node);
                     self.give_back();
                 } else {
-                    // The node rejected the request, so it did not set the value.
+                    // The node rejected the request or never got it, so it did not set the value.
                     guard.answered(false);
                 }
                 let vote = Vote::Failed(error.kind);
