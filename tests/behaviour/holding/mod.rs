@@ -17,3 +17,4 @@ mod never_without_lock;
 mod reentrancy;
 mod release;
 mod scopes;
+mod second_grant;

@@ -124,6 +124,17 @@ impl KeyState {
         self.hold.is_some()
     }
 
+    /// Whether this process has more holds than its newest hold and one other allow together. One other
+    /// is enough, since this is asked for each new hold.
+    pub(super) fn has_too_many_holds(&self) -> bool {
+        let (Some(newest), Some(contention)) = (self.held_as(), &self.contention) else {
+            return false;
+        };
+        let others = &contention.other_holds;
+        let limit = |other: &LocalHold| newest.at_most().min(other.kind.at_most()) as usize;
+        others.values().next().is_some_and(|other| others.len() >= limit(other))
+    }
+
     /// The kind of lock that this process holds, or of one of its locks.
     pub(super) fn held_as(&self) -> Option<LockKind> {
         self.hold.as_ref().map(|(_, hold)| hold.kind)
