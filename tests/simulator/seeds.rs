@@ -115,6 +115,14 @@ fn a_release_that_fails_immediately_is_retried() {
     assert!(run.play().breach.is_none(), "{}", run.explain());
 }
 
+/// In these runs, the reply to an early confirmation overtakes the reply to a contend for a shorter lease.
+#[test]
+fn hold_does_not_begin_with_the_longer_lease_of_another_waiter() {
+    for run in [16_736, 196_273_184].map(|seed| Run::new(seed, StoreKind::Redis)) {
+        assert!(run.play().breach.is_none(), "{}", run.explain());
+    }
+}
+
 #[test]
 fn a_seed_repeats_exactly_also_on_another_thread() {
     for store in [StoreKind::Memory, StoreKind::Redis] {
