@@ -84,9 +84,9 @@ impl Round<'_> {
     fn new_client(&self, number: usize) -> LockClient {
         let mut builder = self.store.builder_of(number);
         if self.witness.plan.kills_connections {
-            // A request that is handed to the `redis` crate just as its connection ends may get neither a
-            // reply nor an error. Both timeouts must expire before the round fails for lack of progress.
-            builder = builder.connect_timeout(ms(5_000)).response_timeout(ms(5_000));
+            // If a connection ends during its handshake, the `redis` crate may return neither a reply nor an
+            // error. That timeout must end before the round reports a standstill.
+            builder = builder.connect_timeout(ms(5_000));
         }
         if one_in(2) {
             builder = builder.local_handoff(fastrand::u32(..4), ms(500));

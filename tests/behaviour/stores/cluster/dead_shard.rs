@@ -12,9 +12,7 @@ async fn cart(client: &LockClient, keys: [LockKey; 2]) -> Result<bool, LockError
     Ok(held.is_none())
 }
 
-// Keep this test single-threaded. If one thread sends a request just as another sees the connection end,
-// the `redis` crate may never answer that request.
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn no_function_runs_unlocked_beside_a_holder_on_a_healthy_shard() {
     let cluster = Cluster::planned(Plan { proxies: true, ..Plan::default() });

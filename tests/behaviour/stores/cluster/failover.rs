@@ -84,9 +84,9 @@ async fn killed_primary_is_followed_by_its_replica_under_load() {
     let held = cluster.key_at(0, "held");
     let client = client(&cluster);
     let guard = client.on(&held).lease(ms(6_000)).acquire().await.unwrap();
-    // A request that is handed to the `redis` crate just as its connection ends may get neither a reply nor
-    // an error. Both timeouts are shorter than the `wait` that `Load` sets, which leaves time for a retry.
-    let builder = || patient(cluster.url()).connect_timeout(SOON).response_timeout(SOON);
+    // If a connection ends during its handshake, the `redis` crate may return neither a reply nor an error.
+    // That timeout must end within the load's `wait`, so that the call can try again.
+    let builder = || patient(cluster.url()).connect_timeout(SOON);
     let mut hit = Load::start_with(builder, &cluster.key_at(0, "load"));
     let beside = Load::start(&cluster, &cluster.key_at(1, "load"));
     hit.goes_on(10, SOON).await;

@@ -69,9 +69,9 @@ async fn contention_goes_on_while_connections_are_killed() {
     let mut tasks = Vec::new();
     for _ in 0..4 {
         // No lease or wait ends in time to hide a call that hangs.
-        // The timeouts must end in time, though. A request that is handed to the `redis` crate just as its
-        // connection ends may get neither a reply nor an error.
-        let builder = scene.builder().response_timeout(ANSWERED).connect_timeout(ANSWERED);
+        // The connect timeout must end in time, though. If a connection ends during its handshake, the
+        // `redis` crate may return neither a reply nor an error.
+        let builder = scene.patient().connect_timeout(ANSWERED);
         let client = builder.lease(LONG).wait(10 * LONG).build().unwrap();
         for _ in 0..2 {
             let (client, key, inside) = (client.clone(), scene.key.clone(), inside.clone());

@@ -12,9 +12,7 @@ use super::{Fault, RESPONSE, Scene};
 use crate::common::{Inside, LONG, LockText, SLACK, SOON, calls_wait, literal, ms};
 
 /// Whatever the fault is, the call returns in time, and its body does not run.
-// Keep this test single-threaded. If one thread sends a request just as another sees the connection end,
-// the `redis` crate may never answer that request.
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn wait_bounds_a_call_whatever_the_network_does() {
     let faults: [(&str, Fault); 4] = [
         ("refused", |scene| {

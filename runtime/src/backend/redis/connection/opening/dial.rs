@@ -161,7 +161,7 @@ async fn begin(
     stream: Socket,
     dialect: Dialect,
     login: Option<Login<'_>>,
-    mut pushes: Pushes,
+    pushes: Pushes,
 ) -> RedisResult<Dialed> {
     // Sending the library's name would cost two more commands per connect, and permissions for them.
     let mut settings = RedisConnectionInfo::default().set_skip_set_lib_name();
@@ -175,7 +175,7 @@ async fn begin(
         if let Some(Login { user, password }) = login {
             settings = settings.set_username(user).set_password(password);
         }
-        if let Some(pushes) = pushes.take() {
+        if let Some(pushes) = pushes.clone() {
             options = options.set_push_sender(pushes);
         }
     }
@@ -183,6 +183,7 @@ async fn begin(
         MultiplexedConnection::new_with_config(&settings, stream, options).await?;
     let io_task = IoTask::spawn(Box::pin(async move {
         io.await;
+        // Only now can no further request enter the `redis` crate's queue.
         drop(pushes);
     }));
     if let Some(login) = login.filter(|_| dialect != Dialect::Resp3) {
