@@ -5,6 +5,7 @@
 
 mod alerts;
 mod bursts;
+mod causes;
 mod dropped_functions;
 mod duties;
 mod fallbacks;

@@ -169,7 +169,7 @@ impl Held {
         let end = match lease.over() {
             Some(HoldEnd::Lost(loss)) => {
                 span.fail(match loss {
-                    Loss::Expired | Loss::Taken => "lost",
+                    Loss::Expired | Loss::Taken(_) => "lost",
                     Loss::Limit => "hold_limit",
                     Loss::ShutDown => "shut_down",
                 });
@@ -192,6 +192,6 @@ pub(super) fn cause(loss: Loss) -> &'static str {
         Loss::Expired => "expired",
         Loss::Limit => "max_hold",
         Loss::ShutDown => "shut_down",
-        Loss::Taken => "taken",
+        Loss::Taken(_) => "taken",
     }
 }

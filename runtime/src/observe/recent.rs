@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     fn lose(recent: &Recent, key: &str) {
-        recent.lost(&Lock::new(key.into(), "o".into()), Loss::Taken);
+        recent.lost(&Lock::new(key.into(), "o".into()), Loss::Expired);
     }
 
     #[test]

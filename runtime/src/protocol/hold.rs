@@ -10,6 +10,7 @@
 
 use std::time::Duration;
 
+use crate::backend::Occupant;
 use crate::util::clock::{Timestamp, nanos};
 
 /// A grant or renewal that the store confirmed: a lease, counted from when it was asked for.
@@ -64,6 +65,11 @@ impl Granted {
         local_deadline(self.sent_at, self.lease)
     }
 
+    /// How long before the end of the lease the local deadline is, in nanoseconds.
+    pub(crate) fn drift_margin(&self) -> u64 {
+        drift(self.lease)
+    }
+
     /// Whether a locked function may start under this grant: it is for `lease`, and at least half is
     /// left.
     pub(crate) fn is_fresh(&self, lease: Duration, now: Timestamp) -> bool {
@@ -109,7 +115,7 @@ pub(crate) enum Loss {
     /// The `LockClient` was shut down.
     ShutDown,
     /// The store says that we are not the owner.
-    Taken,
+    Taken(Occupant),
 }
 
 /// The next action for a hold.

@@ -120,6 +120,16 @@ pub(crate) enum Renewed {
 }
 
 impl Renewed {
+    /// Who has the key, if the reply says that the owner does not.
+    pub(crate) fn occupant(self) -> Option<Occupant> {
+        match self {
+            Self::Foreign => Some(Occupant::Foreign),
+            Self::Gone => Some(Occupant::Nobody),
+            Self::Taken => Some(Occupant::Other),
+            Self::Renewed | Self::Unanswered => None,
+        }
+    }
+
     /// The reply to a batch, from the result of each renewal. A renewal that failed is
     /// `Unanswered`. If all are, returns the last error.
     #[allow(dead_code, reason = "the stores that need it are optional")]
@@ -158,6 +168,37 @@ pub(crate) enum Released {
     Granted { owner: Arc<str> },
     /// Another owner holds it.
     Taken,
+}
+
+impl Released {
+    /// Who has the key, if the reply says that the owner did not.
+    pub(crate) fn occupant(&self) -> Option<Occupant> {
+        match self {
+            Self::Foreign => Some(Occupant::Foreign),
+            Self::Gone => Some(Occupant::Nobody),
+            Self::Taken => Some(Occupant::Other),
+            Self::Freed | Self::Granted { .. } => None,
+        }
+    }
+}
+
+/// Who has a key in the place of an owner that has lost its lock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Occupant {
+    Foreign,
+    Nobody,
+    Other,
+}
+
+impl Occupant {
+    /// The cause of the loss, for its warning and its error.
+    pub(crate) fn text(self) -> &'static str {
+        match self {
+            Self::Foreign => "the key has a value that is not a lock",
+            Self::Nobody => "nobody holds the key",
+            Self::Other => "another owner holds the key",
+        }
+    }
 }
 
 /// The reply to [`NodeChannel::free`](super::NodeChannel::free).

@@ -207,7 +207,7 @@ impl Attach<'_> {
         let Self { client, settings, .. } = self;
         let mut token = None;
         if settings.fencing {
-            token = Some(client.issue_token(&lock).await?.ok_or(Refusal::GrantGone)?);
+            token = Some(client.issue_token(&lock).await?.map_err(|_| Refusal::GrantGone)?);
         }
         let (grant, now) = (Grant { lock, granted, token }, client.now());
         if !grant.is_ready(settings, now) {

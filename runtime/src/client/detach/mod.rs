@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::takeover::{NotReplaced, Takeover};
+use crate::backend::Occupant;
 use crate::call::guard::LockGuard;
 use crate::error::LockError;
 use crate::hold::Hold;
@@ -168,8 +169,9 @@ async fn transfer(
             Ok(())
         }
         Err(NotReplaced::NotHeld(owner)) => {
+            let occupant = if owner.is_some() { Occupant::Other } else { Occupant::Nobody };
             // The key may have expired with `max_hold` while the request was on its way.
-            let end = if lease.now() < lease.limit() { Loss::Taken } else { Loss::Limit };
+            let end = if lease.now() < lease.limit() { Loss::Taken(occupant) } else { Loss::Limit };
             Err(HoldEnd::Lost(end).error(&lease, false).with_owner(owner))
         }
         Err(NotReplaced::Failed(error)) => Err(error),
