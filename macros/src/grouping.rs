@@ -69,13 +69,19 @@ fn needs_parentheses(
     let is_comma =
         |token: &TokenTree| matches!(token, TokenTree::Punct(mark) if mark.as_char() == ',');
     let is_alone = before.into_iter().chain(after).all(is_comma);
-    match as_statement(variable.stream()) {
+    let tokens = outline(variable.stream());
+    // An attribute is allowed on the statement `return`, but not on the same inside parentheses.
+    if matches!(tokens.clone().into_iter().next(), Some(TokenTree::Punct(mark)) if mark.as_char() == '#')
+    {
+        return false;
+    }
+    match as_statement(&tokens) {
         Some(Stmt::Local(_)) => return false,
         // Parentheses would change the text of `stringify!($sum)`.
         Some(_) if is_alone => return false,
         _ => {}
     }
-    match syn::parse2(variable.stream()) {
+    match syn::parse2(tokens.clone()) {
         Ok(
             Expr::Assign(_)
             | Expr::Binary(_)
@@ -90,8 +96,22 @@ fn needs_parentheses(
         Ok(Expr::Field(_) | Expr::RawAddr(_) | Expr::Reference(_) | Expr::Unary(_)) => {
             after.is_some_and(is_postfix)
         }
-        _ => syn::parse2(variable.stream()).is_ok_and(|ty| has_plus(&ty)),
+        _ => syn::parse2(tokens).is_ok_and(|ty| has_plus(&ty)),
     }
+}
+
+/// Empties the blocks and simplifies the `$path`s in `tokens`. Neither affects the grouping, and syn
+/// cannot parse some of them, such as `{ $statement 1 }`.
+fn outline(tokens: TokenStream) -> TokenStream {
+    let simplified = tokens.into_iter().map(|token| match token {
+        TokenTree::Group(group) => match group.delimiter() {
+            Delimiter::Brace => quote!({}),
+            Delimiter::None if syn::parse2::<syn::Path>(group.stream()).is_ok() => quote!(path),
+            other => Group::new(other, outline(group.stream())).into_token_stream(),
+        },
+        other => other.into(),
+    });
+    simplified.collect()
 }
 
 /// Reads `tokens` as one statement. `if a { 1 } else { 2 } * 3` would be two.

@@ -222,6 +222,45 @@ async fn statement_with_a_semicolon_still_compiles_without_a_warning() {
 }
 
 #[tokio::test]
+#[allow(redundant_semicolons, reason = "reported for the function without the attribute")]
+async fn statement_with_an_attribute_still_compiles() {
+    macro_rules! check {
+        ($statement:stmt) => {
+            assert_returns!(1, {
+                $statement;
+                Ok(1)
+            })
+        };
+    }
+    check!(
+        #[cfg(any())]
+        return Ok(0)
+    );
+}
+
+#[tokio::test]
+async fn expression_with_a_statement_or_a_generic_path_keeps_its_grouping() {
+    fn same<const N: i32>() -> i32 {
+        N
+    }
+    macro_rules! check {
+        ($price:expr) => {
+            assert_returns!(315, {
+                let total = $price * 3;
+                Ok(total)
+            })
+        };
+    }
+    macro_rules! outer {
+        ($statement:stmt, $name:ident, $function:path) => {
+            check!(100 + { $statement $name });
+            check!($function() + 100);
+        };
+    }
+    outer!(let tax: i32 = 5, tax, same<5>);
+}
+
+#[tokio::test]
 async fn length_in_the_signature_keeps_its_grouping() {
     macro_rules! declare {
         ($sum:expr) => {
