@@ -157,16 +157,20 @@ async fn sweep(servers: &Servers) {
         (*cause, instance.reports().await)
     }));
 
-    let mut remedies = BTreeMap::new();
+    let mut first_with_line = BTreeMap::new();
     for (cause, reports) in reports.await {
         for report in reports {
-            let line = judge_alone(cause, &report);
-            let (other, remedy) = *remedies.entry(line).or_insert((cause, cause.remedy()));
-            assert_eq!(remedy, cause.remedy(), "{cause:?} and {other:?}: {}", report.warning);
+            let first = *first_with_line.entry(judge_alone(cause, &report)).or_insert_with(|| {
+                println!("{cause:?}: {}", report.warning);
+                cause
+            });
+            assert_eq!(
+                first.remedy(),
+                cause.remedy(),
+                "{first:?} and {cause:?}: {}",
+                report.warning
+            );
         }
-    }
-    for (line, (cause, _)) in remedies {
-        println!("{cause:?}: {line}");
     }
 }
 
