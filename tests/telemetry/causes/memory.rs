@@ -55,6 +55,13 @@ async fn pause_of_one_lease_is_named_with_how_late_it_was_noticed() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn loss_that_is_noticed_within_the_margin_for_drift_claims_no_pause() {
+    let cause = cause_of(10 * LEASE, async |_| advance(LEASE - LEASE / 200).await).await;
+
+    assert_eq!(cause, "no renewal failed, but none was answered in time");
+}
+
+#[tokio::test(start_paused = true)]
 async fn pause_beyond_max_hold_is_not_blamed_on_the_function_alone() {
     let cause = cause_of(LEASE, async |_| advance(2 * LEASE).await).await;
 

@@ -57,7 +57,7 @@ pub(super) fn behind_one_address(
     [Some(Former::Frozen), Some(Former::Stopped), None].into_iter().map(move |former| {
         let (old, new) = (start(name), start(name));
         let front = Proxy::blind(old.addresses()[0]);
-        let state = former.map_or("ReadOnly".to_owned(), |former| format!("{former:?}"));
+        let state = former.map_or_else(|| "ReadOnly".to_owned(), |former| format!("{former:?}"));
         let title = format!("the address has moved, the former primary is {state}");
         Case::new(title, old.url_by(&[front.address()]), move || {
             match former {
