@@ -140,6 +140,10 @@ impl Channel for LeaveFreeChannel {
         self.store.retire(key);
     }
 
+    fn look_for_successor(&self) -> BoxFuture<()> {
+        self.store.look_for_successor()
+    }
+
     fn shard(&self, key: &str) -> usize {
         self.store.shard(key)
     }

@@ -4,7 +4,7 @@ use distlock::{LockClient, LockError, LockErrorKind, LockGuard, LockKey, distrib
 use testkit::{Cluster, Plan, eventually, patient};
 
 use super::client;
-use crate::common::{LONG, LockText, literal, ms, renews};
+use crate::common::{ANSWERED, LONG, LockText, literal, ms, renews};
 
 /// Returns whether the body ran without its locks.
 #[distributed_lock(keys = keys.to_vec(), client = client, wait = "3s", guard = held, on_unavailable = "run_unlocked")]
@@ -55,4 +55,22 @@ async fn frozen_node_costs_no_hold_on_the_other_nodes() {
     eventually("the holds on the frozen node are lost", LONG, are_lost).await;
     renews(&client, on_others.len() as u64).await;
     assert_eq!(on_others.iter().filter(|guard| guard.is_lost()).count(), 0);
+}
+
+/// The client looks for a successor of the dead node, which takes long while the other nodes are silent.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
+async fn call_that_waits_reports_a_refusing_node_although_the_others_are_silent() {
+    let cluster = Cluster::planned(Plan { proxies: true, ..Plan::default() });
+    let client = client(&cluster);
+    client.holder(literal(&cluster.key_at(1, "learns"))).await.unwrap();
+    // Idle for long enough that the slot map counts as old.
+    tokio::time::sleep(ms(1_000)).await;
+    cluster.proxy(0).refuse();
+    cluster.proxy(0).cut();
+    [1, 2].into_iter().for_each(|node| cluster.proxy(node).blackhole());
+
+    let error = client.on(&cluster.key_at(0, "dead")).wait(ANSWERED).acquire().await.unwrap_err();
+
+    assert_eq!(error.kind(), LockErrorKind::Backend, "{error}");
 }

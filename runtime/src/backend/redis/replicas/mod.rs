@@ -15,6 +15,8 @@ use std::fmt;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures_util::FutureExt;
+
 use self::rounds::{Requirement, WaitConnection, WaitConnections};
 use crate::backend::roll_call::RollCallChannel;
 use crate::backend::{
@@ -107,6 +109,12 @@ impl<C: Channel + ?Sized + 'static> Channel for ReplicatedChannel<C> {
     fn retire(&self, key: &str) {
         self.main.retire(key);
         self.connection.channel.retire(key);
+    }
+
+    fn look_for_successor(&self) -> BoxFuture<()> {
+        let (main, acks) =
+            (self.main.look_for_successor(), self.connection.channel.look_for_successor());
+        Box::pin(main.then(|()| acks))
     }
 
     /// Renewals are sent on the connection for `WAIT`.

@@ -38,8 +38,10 @@ pub(super) fn with_min_replicas() -> impl Iterator<Item = Case> {
         let _keep = &servers;
         drop_connections(&front);
     });
-    let cases = [restart, dropped.needs_retry_errors(), sentinel_failover(Former::Stopped)];
-    let cases = cases.into_iter().chain([sentinel_failover(Former::Frozen)]);
+    let cases = [restart, dropped.needs_retry_errors()].into_iter();
+    let cases = cases.chain(Former::ALL.map(sentinel_failover));
+    let in_cluster = |former| cluster_failover_with_two_replicas(former).needs_retry_errors();
+    let cases = cases.chain(Former::ALL.map(in_cluster));
     cases.map(|case| case.with(|builder| builder.min_replicas(1)))
 }
 
@@ -129,18 +131,56 @@ pub(super) fn of_a_cluster() -> impl Iterator<Item = Case> {
     });
 
     let failovers = Former::ALL.map(cluster_failover);
-    [restart, dropped, moved, cluster_failover_after_a_failed_call()].into_iter().chain(failovers)
+    let rare = [cluster_failover_after_a_failed_call(), cluster_failover_without_a_connection()];
+    [restart, dropped, moved].into_iter().chain(failovers).chain(rare)
 }
 
 /// The former primary is also the first host of the URL.
 pub(super) fn cluster_failover(former: Former) -> Case {
+    failover_of(Cluster::planned(Plan { proxies: false, replicas: true }), former)
+}
+
+/// The first primary has a second replica, so that its successor has one too.
+fn cluster_failover_with_two_replicas(former: Former) -> Case {
     let cluster = Cluster::planned(Plan { proxies: false, replicas: true });
+    for replica in 3..6 {
+        cluster.server(replica).run::<()>(&[
+            "CONFIG",
+            "SET",
+            "cluster-allow-replica-migration",
+            "no",
+        ]);
+    }
+    let (primary, second) = (cluster.server(0), cluster.server(4));
+    second.run::<()>(&["CONFIG", "SET", "cluster-replica-no-failover", "yes"]);
+    second.run::<()>(&["CLUSTER", "REPLICATE", &primary.run::<String>(&["CLUSTER", "MYID"])]);
+    failover_of(cluster, former)
+}
+
+fn failover_of(cluster: Cluster, former: Former) -> Case {
     let (url, key) = (cluster.url(), cluster.key_at(0, "idle"));
-    let title = format!("a failover, the former primary is {former:?}");
+    let title = format!("a cluster's failover, the former primary is {former:?}");
     Case::new(title, url, move || {
         end(cluster.server(0), former);
         wait_for_successor(&cluster);
     })
+    .in_slot_of(&key)
+}
+
+fn cluster_failover_without_a_connection() -> Case {
+    let cluster = Cluster::planned(Plan { proxies: false, replicas: true });
+    let (url, key) = (cluster.url(), cluster.key_at(0, "idle"));
+    Case::new(
+        "a failover, the former primary has closed its connections and is frozen",
+        url,
+        move || {
+            cluster.server(0).run::<()>(&["CLIENT", "KILL", "TYPE", "normal"]);
+            // The clients look for a successor after that, but not for long.
+            thread::sleep(ms(3_000));
+            cluster.server(0).pause();
+            wait_for_successor(&cluster);
+        },
+    )
     .in_slot_of(&key)
 }
 
