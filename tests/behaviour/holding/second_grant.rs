@@ -2,14 +2,15 @@
 //! holder must learn of it immediately, and not at its next renewal.
 
 use distlock::{LockClient, LockRequest};
-use testkit::{Store, on_every_store, unique_key, woken_within};
+use testkit::{
+    Proxy, RedisServer, Store, eventually, on_every_store, patient, unique_key, woken_within,
+};
 
-use crate::common::{LONG, LockText, WOKEN, bound, ms};
+use crate::common::{LONG, LockText, RENEWED, WOKEN, bound, ms, queued_at};
 
 on_every_store! {
     holder_is_lost_when_its_own_process_is_granted_its_key,
     holder_is_lost_when_its_own_process_is_granted_a_lock_that_excludes_it: groups,
-    readers_of_one_process_cause_no_renewal_of_each_other: groups,
 }
 
 /// A client that renews only after the test is over, and whose waiters soon find a free key.
@@ -50,16 +51,35 @@ async fn holder_is_lost_when_its_own_process_is_granted_a_lock_that_excludes_it(
     }
 }
 
-async fn readers_of_one_process_cause_no_renewal_of_each_other(store: Store) {
-    // Long enough that a group's first renewal, after a hundredth of the lease, comes after the test.
-    let client = store.builder().lease(100 * LONG).wait(LONG).build().unwrap();
-    let lock = client.on(&unique_key("readers")).shared();
-    let mut readers = Vec::new();
+/// The waiter gets a permit while its former holder still waits for the reply to the release.
+#[tokio::test]
+async fn grant_that_overtakes_the_reply_to_a_release_causes_no_renewal_on_redis() {
+    let server = RedisServer::start();
+    let proxy = Proxy::start(server.address());
+    let builder = patient(proxy.url()).lease(100 * LONG).wait(LONG).local_handoff(0, LONG);
+    let client = builder.connect().await.unwrap();
+    let permit = || client.on("k").max_holders(2).acquire();
+    let (leaving, _staying) = (permit().await.unwrap(), permit().await.unwrap());
+    let waiting = tokio::spawn(permit());
+    queued_at(&server, "k", 1).await;
+    let reply = proxy.hold_next_reply("EVALSHA");
+    let releasing = tokio::spawn(leaving.release());
 
-    for _ in 0..20 {
-        readers.push(lock.clone().acquire().await.unwrap());
-        tokio::time::sleep(ms(5)).await;
-    }
+    let _next = woken_within(LONG, waiting).await.unwrap().unwrap().unwrap();
 
-    assert_eq!(client.stats().locks.iter().map(|lock| lock.renewed).sum::<u64>(), 0);
+    reply.open();
+    releasing.await.unwrap().unwrap();
+    // Another hold's renewal follows any that the grant has caused.
+    let other = client.on("other").name("other").lease(RENEWED).acquire().await.unwrap();
+    let renewed = |is_other| {
+        let stats = client.stats();
+        stats
+            .locks
+            .iter()
+            .filter(|it| (it.name == "other") == is_other)
+            .map(|it| it.renewed)
+            .sum::<u64>()
+    };
+    eventually("the other hold is renewed", LONG, async || renewed(true) > 0).await;
+    assert_eq!(renewed(false), 0, "{other:?}");
 }

@@ -124,8 +124,8 @@ impl KeyState {
         self.hold.is_some()
     }
 
-    /// Whether this process has more holds than its newest hold and one other allow together. One other
-    /// is enough, since this is asked for each new hold.
+    /// Whether the number of holds exceeds the limit of the newest hold, or that of one older hold. One
+    /// older hold is enough, because an exclusive hold was alone until the newest began.
     pub(super) fn has_too_many_holds(&self) -> bool {
         let (Some(newest), Some(contention)) = (self.held_as(), &self.contention) else {
             return false;
