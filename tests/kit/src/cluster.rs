@@ -28,6 +28,7 @@ pub struct Cluster {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Plan {
     pub replicas: bool,
+    /// Replicas connect through these too, and then receive no writes.
     pub proxies: bool,
 }
 
@@ -141,7 +142,15 @@ impl Cluster {
             })
         });
         for (primary, replica) in self.servers.iter().zip(&self.servers[PRIMARIES..]) {
-            wait_for_replication(primary, replica, None);
+            if self.proxies.is_empty() {
+                wait_for_replication(primary, replica, None);
+            } else {
+                eventually_blocking("the replica is connected", LIMIT, || {
+                    replica
+                        .run::<String>(&["INFO", "replication"])
+                        .contains("master_link_status:up")
+                });
+            }
         }
     }
 
