@@ -170,19 +170,7 @@ pub(crate) enum Released {
     Taken,
 }
 
-impl Released {
-    /// Who has the key, if the reply says that the owner did not.
-    pub(crate) fn occupant(&self) -> Option<Occupant> {
-        match self {
-            Self::Foreign => Some(Occupant::Foreign),
-            Self::Gone => Some(Occupant::Nobody),
-            Self::Taken => Some(Occupant::Other),
-            Self::Freed | Self::Granted { .. } => None,
-        }
-    }
-}
-
-/// Who has a key in the place of an owner that has lost its lock.
+/// Who has the key of a lock that its owner has lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Occupant {
     Foreign,
