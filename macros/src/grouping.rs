@@ -70,7 +70,7 @@ fn needs_parentheses(
         |token: &TokenTree| matches!(token, TokenTree::Punct(mark) if mark.as_char() == ',');
     let is_alone = before.into_iter().chain(after).all(is_comma);
     let tokens = outline(variable.stream());
-    // An attribute is allowed on the statement `return`, but not on the same inside parentheses.
+    // An attribute is allowed on the statement `return`, but not on `(return)`.
     if matches!(tokens.clone().into_iter().next(), Some(TokenTree::Punct(mark)) if mark.as_char() == '#')
     {
         return false;

@@ -41,10 +41,7 @@ pub(super) fn acquire(
             Verdict::Granted => Ok(Acquired::Granted),
             Verdict::Mine => Ok(Acquired::HeldBy(lock.owner)),
             Verdict::HeldBy { .. } => taking.lose(caller).await.map(Acquired::HeldBy),
-            Verdict::Failed(kind) => {
-                taking.give_up();
-                Err(taking.failures.error(kind))
-            }
+            Verdict::Failed(kind) => Err(taking.fail(kind)),
         };
         decide.decide(outcome);
         taking.finish().await;
@@ -102,10 +99,7 @@ pub(super) fn with_token(
                 None => Ok(Issued::Gone),
             },
             Verdict::HeldBy { .. } => taking.lose(caller).await.map(Issued::HeldBy),
-            Verdict::Failed(kind) => {
-                taking.give_up();
-                Err(taking.failures.error(kind))
-            }
+            Verdict::Failed(kind) => Err(taking.fail(kind)),
         };
         decide.decide(outcome);
         taking.finish().await;
@@ -231,6 +225,11 @@ impl Taking {
             };
             self.count(node, ended);
         }
+    }
+
+    fn fail(&mut self, kind: StoreErrorKind) -> StoreError {
+        self.give_up();
+        self.failures.error(kind)
     }
 
     /// Gives up a lost round, and returns the holder. Fails if nobody has a majority: each of those

@@ -15,6 +15,16 @@ pub enum LockFormat {
     Redisson,
 }
 
+macro_rules! unsupported {
+    ($subject:literal) => {
+        concat!(
+            $subject,
+            " not supported in Redisson's format: for keys that no Java service locks, use a \
+             second LockClient without redisson+ or LockFormat::Redisson"
+        )
+    };
+}
+
 impl LockFormat {
     pub(super) fn capabilities(self) -> Capabilities {
         match self {
@@ -24,21 +34,9 @@ impl LockFormat {
                 ..Capabilities::FULL
             },
             Self::Redisson => Capabilities {
-                shared: Err(
-                    "read locks and semaphores are not supported in Redisson's format: for keys \
-                     that no Java service locks, use a second LockClient without redisson+ or \
-                     LockFormat::Redisson",
-                ),
-                min_hold: Err(
-                    "min_hold is not supported in Redisson's format: for keys that no Java \
-                     service locks, use a second LockClient without redisson+ or \
-                     LockFormat::Redisson",
-                ),
-                detach: Err(
-                    "detach and attach are not supported in Redisson's format: for keys that no \
-                     Java service locks, use a second LockClient without redisson+ or \
-                     LockFormat::Redisson",
-                ),
+                shared: Err(unsupported!("read locks and semaphores are")),
+                min_hold: Err(unsupported!("min_hold is")),
+                detach: Err(unsupported!("detach and attach are")),
                 admin: Ok(()),
                 answers_in_order: true,
                 ..Capabilities::NONE
