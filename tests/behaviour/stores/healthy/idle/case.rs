@@ -97,6 +97,12 @@ impl Case {
         Call { kind, key: unique_key(&self.prefix), retry_errors: None, lag: None }
     }
 
+    /// A call that only prepares the case. Servers that have just started can be slower than the default
+    /// timeouts, above all on a cold JVM.
+    fn setup_call(&self, kind: Kind) -> Call {
+        Call { retry_errors: Some(LONG), ..self.call(kind) }
+    }
+
     /// Waits until a new client can take a lock. Returns the kinds of lock that the store supports.
     async fn wait_until_healthy(&self) -> Vec<Kind> {
         eventually(&format!("a new client is served: {}", self.title), LONG, async || {
@@ -104,7 +110,8 @@ impl Case {
             client.migrate().await.is_ok() && self.call(Kind::Exclusive).make(client).await.is_ok()
         })
         .await;
-        let has_groups = self.call(Kind::Read).make(self.builder().build().unwrap()).await.is_ok();
+        let has_groups =
+            self.setup_call(Kind::Read).make(self.builder().build().unwrap()).await.is_ok();
         if has_groups { Kind::ALL } else { Kind::EXCLUSIVE }.to_vec()
     }
 
@@ -113,8 +120,8 @@ impl Case {
         let mut clients = Vec::new();
         for kind in self.wait_until_healthy().await.into_iter().cycle().take(CLIENTS_PER_PLACE) {
             for place in Place::ALL {
-                clients
-                    .push((kind, IdleClient::start(place, self.builder(), self.call(kind)).await));
+                let first = self.setup_call(kind);
+                clients.push((kind, IdleClient::start(place, self.builder(), first).await));
             }
         }
         clients
