@@ -28,7 +28,6 @@ pub struct Cluster {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Plan {
     pub replicas: bool,
-    /// Replicas connect through these too, and then receive no writes.
     pub proxies: bool,
 }
 
@@ -60,6 +59,7 @@ impl Cluster {
     }
 
     pub fn planned(plan: Plan) -> Self {
+        assert!(!(plan.replicas && plan.proxies), "a replica cannot sync through a node's proxy");
         let count = if plan.replicas { 2 * PRIMARIES } else { PRIMARIES };
         let (mut servers, mut proxies) = (Vec::new(), Vec::new());
         for _ in 0..count {
@@ -142,15 +142,7 @@ impl Cluster {
             })
         });
         for (primary, replica) in self.servers.iter().zip(&self.servers[PRIMARIES..]) {
-            if self.proxies.is_empty() {
-                wait_for_replication(primary, replica, None);
-            } else {
-                eventually_blocking("the replica is connected", LIMIT, || {
-                    replica
-                        .run::<String>(&["INFO", "replication"])
-                        .contains("master_link_status:up")
-                });
-            }
+            wait_for_replication(primary, replica, None);
         }
     }
 
