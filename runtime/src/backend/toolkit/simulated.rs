@@ -55,6 +55,10 @@ impl Channel for Watched {
         self.channel.retire(key);
     }
 
+    fn look_for_successor(&self) -> BoxFuture<()> {
+        self.channel.look_for_successor()
+    }
+
     fn slots(&self) -> Option<&Slots> {
         self.channel.slots()
     }
