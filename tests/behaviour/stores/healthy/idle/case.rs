@@ -18,7 +18,8 @@ use crate::stores::healthy::tally::{Fault, Tally};
 /// Running servers, and what happens to them while their clients are idle.
 pub(super) struct Case {
     title: String,
-    url: String,
+    /// The store's URL, or one for each node of a quorum.
+    urls: Vec<String>,
     change: Box<Change>,
     settings: fn(LockClientBuilder) -> LockClientBuilder,
     /// The start of each key.
@@ -52,7 +53,7 @@ impl Case {
         let (title, change, prefix) = (title.into(), Box::new(change), "idle".to_owned());
         Self {
             title,
-            url,
+            urls: vec![url],
             change,
             settings: |builder| builder,
             prefix,
@@ -63,7 +64,13 @@ impl Case {
 
     /// The same servers, with locks in Redisson's format.
     pub(super) fn redisson(self) -> Self {
-        Self { url: format!("redisson+{}", self.url), ..self }
+        Self { urls: self.urls.iter().map(|url| format!("redisson+{url}")).collect(), ..self }
+    }
+
+    /// Adds nodes, which form a quorum together with the first URL.
+    pub(super) fn in_quorum_with(mut self, urls: impl IntoIterator<Item = String>) -> Self {
+        self.urls.extend(urls);
+        self
     }
 
     /// Uses timeouts that a busy machine does not exceed.
@@ -90,7 +97,10 @@ impl Case {
     }
 
     fn builder(&self) -> LockClientBuilder {
-        (self.settings)(LockClient::builder().url(&self.url))
+        (self.settings)(match &self.urls[..] {
+            [url] => LockClient::builder().url(url),
+            nodes => LockClient::builder().quorum(nodes.to_vec()),
+        })
     }
 
     fn call(&self, kind: Kind) -> Call {

@@ -15,7 +15,8 @@ use testkit::StoreServer;
 use self::case::{Case, sweep};
 use self::changes::{Former, behind_one_address, of_any_store};
 use self::redis::{
-    cluster_failover, of_a_cluster, of_a_quorum, of_one_server, of_sentinels, with_min_replicas,
+    cluster_failover, of_a_cluster, of_a_quorum, of_a_quorum_of_clusters, of_one_server,
+    of_sentinels, with_min_replicas,
 };
 use self::replicated::{of_an_ensemble, of_an_etcd_cluster, of_pgbouncer, of_two_postgres_hosts};
 
@@ -36,6 +37,7 @@ idle! {
     calls_succeed_on_redis_with_sentinels: of_sentinels(),
     calls_succeed_on_a_redis_cluster: of_a_cluster(),
     calls_succeed_on_a_redis_quorum: of_a_quorum(),
+    calls_succeed_on_a_quorum_of_redis_clusters: of_a_quorum_of_clusters(),
     calls_succeed_in_the_format_of_redisson: of_one_server().map(Case::redisson),
     calls_succeed_in_the_format_of_redisson_with_sentinels: of_sentinels().map(Case::redisson),
     calls_succeed_in_the_format_of_redisson_in_a_cluster: of_a_cluster().map(Case::redisson),

@@ -235,6 +235,23 @@ pub(super) fn of_a_quorum() -> impl Iterator<Item = Case> {
     of_any_store("quorum").chain(dead_first_host).chain([moved, lagging])
 }
 
+/// One cluster of three fails over, or two do, which leaves no majority unchanged.
+pub(super) fn of_a_quorum_of_clusters() -> [Case; 2] {
+    let [one, two] = [1, 2].map(|count| {
+        let clusters =
+            [0, 1, 2].map(|node| Cluster::planned(Plan { proxies: false, replicas: node < count }));
+        let [first, others @ ..] = clusters.each_ref().map(Cluster::url);
+        let key = clusters[0].key_at(0, "idle");
+        Case::new(format!("a failover in {count} of the clusters"), first, move || {
+            clusters[..count].iter().for_each(|cluster| cluster.server(0).kill());
+            clusters[..count].iter().for_each(wait_for_successor);
+        })
+        .in_quorum_with(others)
+        .in_slot_of(&key)
+    });
+    [one, two.needs_retry_errors()]
+}
+
 fn end(server: &RedisServer, former: Former) {
     match former {
         Former::Frozen => server.pause(),
