@@ -116,6 +116,24 @@ async fn losses_and_timeouts_are_counted_separately() {
 }
 
 #[tokio::test]
+async fn loss_says_whether_another_owner_has_the_key() {
+    let server = RedisServer::start();
+    let client = patient(LockClient::builder().url(server.url()));
+    let app = app(page_of(&client));
+    let changes: [(&[&str], _); 2] = [
+        (&["DEL", "a"], "the store reports that nobody holds the key"),
+        (&["SET", "a", "other", "EX", "60"], "the store reports that another owner holds the key"),
+    ];
+    for (change, reason) in changes {
+        let guard = client.lock(LockKey::literal("a")).acquire().await.unwrap();
+        server.run::<()>(change);
+        guard.release().await.unwrap();
+
+        assert_eq!(locks(&app, "").await["failures"][0]["reason"], reason);
+    }
+}
+
+#[tokio::test]
 async fn nothing_but_reading_is_answered_unless_the_application_allows_it() {
     let client = LockClient::in_memory();
     let guard = client.lock(LockKey::literal("a")).acquire().await.unwrap();

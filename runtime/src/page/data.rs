@@ -119,8 +119,8 @@ fn describe(cause: &Cause) -> (&'static str, String) {
         Cause::Lost(Loss::Expired) => ("lost", "no renewal was confirmed in time".into()),
         Cause::Lost(Loss::Limit) => ("lost", "it reached its time limit, max_hold".into()),
         Cause::Lost(Loss::ShutDown) => ("lost", "the LockClient was shut down".into()),
-        Cause::Lost(Loss::Taken(_)) => {
-            ("lost", "the store reports that the lock is gone, or has another holder".into())
+        Cause::Lost(Loss::Taken(occupant)) => {
+            ("lost", format!("the store reports that {}", occupant.text()))
         }
         Cause::TimedOut { waited, holder } => {
             let holder = holder.as_deref().map(|owner| instance_of(owner).unwrap_or(owner));
