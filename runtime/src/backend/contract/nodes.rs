@@ -1,5 +1,7 @@
 //! The contract of a store as a node of a quorum.
 
+use futures_util::future::{join, join_all};
+
 use super::*;
 use crate::backend::{Freed, Issued};
 
@@ -8,6 +10,7 @@ on_every_store! {
     a_node_frees_a_lock_and_notifies_nobody: Node Queue,
     a_round_has_its_contenders_place: Node,
     another_store_says_that_it_cannot_be_a_node: !Node,
+    no_acquire_follows_its_own_release: Node,
     the_first_two_contenders_are_notified_of_a_free_lock: Node Queue,
     an_unreachable_contender_is_not_notified_of_a_free_lock: Node Queue,
 }
@@ -49,6 +52,32 @@ async fn a_round_has_its_contenders_place(store: &dyn TestStore) {
     contender.channel.release(&other, CLAIM).await.unwrap();
     assert_eq!(contender.node().free(&again).await.unwrap(), freed(false));
     assert!(store.is_empty());
+}
+
+/// A quorum does not drop the acquire of a cancelled call. The first acquire here is sent, and the other two
+/// may wait for their batch when one of them is released.
+async fn no_acquire_follows_its_own_release(store: &dyn TestStore) {
+    let node = store.channel().await.into_node().unwrap();
+    // A cluster batches only on a connection that is open.
+    hold(&*node, &lock("{k}", "ours")).await;
+    for fenced in [false, true] {
+        let locks = [0, 1, 2].map(|number| lock(&format!("{{k}}:{fenced}:{number}"), "ours"));
+        let acquire = async |lock| {
+            if fenced {
+                node.issue_token(lock, Some(LEASE)).await.is_ok()
+            } else {
+                node.acquire(lock, LEASE).await.is_ok()
+            }
+        };
+        let release = async { node.free_in_order(&locks[1]).await };
+
+        let (served, freed) = join(join_all(locks.iter().map(acquire)), release).await;
+
+        freed.unwrap();
+        assert!(served[0] && served[2], "fenced: {fenced}");
+        let is_held = locks.each_ref().map(|lock| store.get(&lock.key).is_some());
+        assert_eq!(is_held, [true, false, true], "fenced: {fenced}");
+    }
 }
 
 async fn the_first_two_contenders_are_notified_of_a_free_lock(store: &dyn TestStore) {

@@ -2,6 +2,7 @@
 
 use distlock::{LockClient, LockError, LockErrorKind, LockGuard, LockKey, distributed_lock};
 use testkit::{Cluster, Plan, eventually, patient};
+use tokio::time::timeout;
 
 use super::client;
 use crate::common::{ANSWERED, LONG, LockText, literal, ms, renews};
@@ -73,4 +74,23 @@ async fn call_that_waits_reports_a_refusing_node_although_the_others_are_silent(
     let error = client.on(&cluster.key_at(0, "dead")).wait(ANSWERED).acquire().await.unwrap_err();
 
     assert_eq!(error.kind(), LockErrorKind::Backend, "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
+async fn try_lock_looks_for_a_successor_for_at_most_one_connect_timeout() {
+    let cluster = Cluster::planned(Plan { proxies: true, ..Plan::default() });
+    // The silent nodes would keep the search going for the whole response timeout.
+    let client = patient(cluster.url()).connect_timeout(ANSWERED).response_timeout(LONG);
+    let client = client.build().unwrap();
+    client.holder(literal(&cluster.key_at(1, "learns"))).await.unwrap();
+    // Idle for long enough that the slot map counts as old.
+    tokio::time::sleep(ms(1_000)).await;
+    cluster.proxy(0).refuse();
+    cluster.proxy(0).cut();
+    [1, 2].into_iter().for_each(|node| cluster.proxy(node).blackhole());
+
+    let outcome = timeout(LONG / 2, client.on(&cluster.key_at(0, "dead")).try_acquire()).await;
+
+    assert_eq!(outcome.unwrap().unwrap_err().kind(), LockErrorKind::Backend);
 }

@@ -54,6 +54,8 @@ struct Network {
     oracle: Mutex<Oracle>,
     /// Whether new connections are refused.
     refused: Mutex<bool>,
+    /// Whether requests fail before they are sent.
+    withdraws: Mutex<bool>,
     /// How long `open` takes.
     open_delay: Mutex<Option<Duration>>,
     channels: Mutex<Vec<Weak<Link>>>,
@@ -70,6 +72,7 @@ impl Faulty {
         let network = Network {
             oracle: Mutex::new(Arc::new(|_| Fate::PROMPT)),
             refused: Mutex::new(false),
+            withdraws: Mutex::new(false),
             open_delay: Mutex::new(None),
             channels: Mutex::default(),
         };
@@ -82,6 +85,11 @@ impl Faulty {
 
     pub(super) fn all(&self, fate: Fate) {
         self.fates(move |_| fate);
+    }
+
+    /// Makes each request fail like one that was withdrawn from its batch.
+    pub(super) fn withdraw_all(&self) {
+        *self.network.withdraws.lock().unwrap() = true;
     }
 
     /// Closes all connections, and sets whether new ones are refused.
@@ -206,6 +214,9 @@ impl FaultyChannel {
             let closed = || Err(StoreError::new(StoreErrorKind::Unavailable, "cut"));
             if link.closed.get().is_some() {
                 return closed();
+            }
+            if *network.withdraws.lock().unwrap() {
+                return Err(StoreError::transient("withdrawn").unsent());
             }
             let oracle = Arc::clone(&network.oracle.lock().unwrap());
             let fate = oracle(what);

@@ -113,6 +113,19 @@ async fn without_a_majority_the_store_is_unavailable_within_one_time_out() {
     assert_eq!(owed(&quorum), 0);
 }
 
+#[tokio::test(start_paused = true)]
+async fn acquire_that_was_never_sent_causes_no_deletes() {
+    let nodes = nodes::<3>();
+    let quorum = quorum(&nodes);
+    let channel = channel(&quorum).await;
+    nodes.iter().for_each(Faulty::withdraw_all);
+
+    channel.acquire(&lock("k", "ours"), LEASE).await.unwrap_err();
+
+    sleep(TIMEOUT).await;
+    assert_eq!(owed(&quorum), 0);
+}
+
 /// The node answers the first deletes before the acquire arrives, as when it had to be sent again.
 #[tokio::test(start_paused = true)]
 async fn a_cancelled_acquire_that_arrives_after_its_release_is_deleted() {

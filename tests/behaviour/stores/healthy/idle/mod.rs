@@ -19,6 +19,7 @@ use self::redis::{
     of_sentinels, with_min_replicas,
 };
 use self::replicated::{of_an_ensemble, of_an_etcd_cluster, of_pgbouncer, of_two_postgres_hosts};
+use crate::common::{LONG, ms};
 
 /// Makes a test for each list of cases.
 macro_rules! idle {
@@ -48,11 +49,16 @@ idle! {
     calls_succeed_on_zookeeper: of_any_store("zookeeper").chain(of_an_ensemble()),
 }
 
-/// The one case that runs with the slow tests. It has long timeouts, for busy machines.
+/// The one change that runs with the slow tests. It has long timeouts, for busy machines. Redisson's format
+/// and `leave_free` each wrap the cluster's channel, and must pass on the search for a successor.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn try_lock_finds_the_successor_of_a_stopped_primary_in_a_redis_cluster() {
-    sweep([cluster_failover(Former::Stopped).patient()]).await;
+    let failover = || cluster_failover(Former::Stopped).patient();
+    let leaving_free = failover()
+        .with(|builder| builder.connect_timeout(LONG).response_timeout(LONG).leave_free(ms(1)));
+
+    sweep([failover(), failover().redisson(), leaving_free]).await;
 }
 
 fn of_a_database(name: &'static str) -> impl Iterator<Item = Case> {
