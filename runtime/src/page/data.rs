@@ -119,9 +119,7 @@ fn describe(cause: &Cause) -> (&'static str, String) {
         Cause::Lost(Loss::Expired) => ("lost", "no renewal was confirmed in time".into()),
         Cause::Lost(Loss::Limit) => ("lost", "it reached its time limit, max_hold".into()),
         Cause::Lost(Loss::ShutDown) => ("lost", "the LockClient was shut down".into()),
-        Cause::Lost(Loss::Taken(occupant)) => {
-            ("lost", format!("the store reports that {}", occupant.text()))
-        }
+        Cause::Lost(Loss::Taken(by)) => ("lost", format!("the store reports that {}", by.text())),
         Cause::TimedOut { waited, holder } => {
             let holder = holder.as_deref().map(|owner| instance_of(owner).unwrap_or(owner));
             let holder = holder.map(|holder| format!(", held by {holder}")).unwrap_or_default();

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use testkit::{MariadbServer, eventually, mysql_query as query, patient};
 use tokio::runtime::Builder;
+use tokio::time::timeout;
 
 use super::{as_app, shop};
-use crate::common::{LONG, LockText, ms};
+use crate::common::{LONG, LockText, literal, ms};
 
 /// How many sessions the users have that are named in `users`, an SQL list.
 fn sessions(server: &MariadbServer, users: &str) -> usize {
@@ -14,11 +15,8 @@ fn sessions(server: &MariadbServer, users: &str) -> usize {
     query(&server.url("mysql"), &sessions).len()
 }
 
-/// The primary waits for a semi-synchronous replica that never comes, and so does each commit.
-#[tokio::test(flavor = "multi_thread")]
-async fn commits_that_hang_get_no_company() {
-    let server = MariadbServer::start_with(None, &["--log-bin=binlog"]);
-    let url = as_app(&shop(&server, "shop").await, "app");
+/// Makes each commit wait for a semi-synchronous replica that never comes. Returns the statement that ends this.
+fn hang_commits(server: &MariadbServer) -> String {
     let run = |statements: &str| query(&server.url("mysql"), statements);
     let variable = if server.is_mariadb() {
         // A commit that is cut short by this limit counts as done, without the replica.
@@ -28,8 +26,16 @@ async fn commits_that_hang_get_no_company() {
         run("INSTALL PLUGIN rpl_semi_sync_source SONAME 'semisync_source.so'");
         "rpl_semi_sync_source"
     };
-    let client = patient(url).response_timeout(ms(100)).wait(Duration::ZERO).build().unwrap();
     run(&format!("SET GLOBAL {variable}_timeout = 600000, {variable}_enabled = 1"));
+    format!("SET GLOBAL {variable}_enabled = 0")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn commits_that_hang_get_no_company() {
+    let server = MariadbServer::start_with(None, &["--log-bin=binlog"]);
+    let url = as_app(&shop(&server, "shop").await, "app");
+    let client = patient(url).response_timeout(ms(100)).wait(Duration::ZERO).build().unwrap();
+    let end_hang = hang_commits(&server);
 
     let mut errors = String::new();
     for key in 0..10 {
@@ -40,8 +46,29 @@ async fn commits_that_hang_get_no_company() {
     // The callers' connection and the driver's may both be opened while only one session hangs.
     eventually("few sessions are left", ms(10_000), async || sessions(&server, "'app'") <= 4).await;
     assert!(errors.contains("still running"), "{errors}");
-    run(&format!("SET GLOBAL {variable}_enabled = 0"));
+    query(&server.url("mysql"), &end_hang);
     client.on("afterwards").wait(LONG).run(|_| async {}).await.unwrap();
+}
+
+/// Each runtime ends long before its request would time out, so the client could leave sessions quickly.
+#[test]
+fn short_lived_runtimes_leave_few_sessions_while_commits_hang() {
+    let server = MariadbServer::start_with(None, &["--log-bin=binlog"]);
+    let runtime = || Builder::new_current_thread().enable_all().build().unwrap();
+    let url = as_app(&runtime().block_on(shop(&server, "shop")), "app");
+    let client = patient(url).build().unwrap();
+    let end_hang = hang_commits(&server);
+
+    let cancel_a_call = async |key: String| {
+        client.holder(literal(&key)).await?;
+        timeout(ms(50), client.on(&key).try_acquire()).await.unwrap_or(Ok(None)).map(drop)
+    };
+    let refusal = (0..100).find_map(|key| runtime().block_on(cancel_a_call(key.to_string())).err());
+
+    assert!(refusal.unwrap().to_string().contains("still running"));
+    let are_few = async || sessions(&server, "'app'") <= 4;
+    runtime().block_on(eventually("few sessions are left", ms(10_000), are_few));
+    query(&server.url("mysql"), &end_hang);
 }
 
 #[test]
