@@ -58,11 +58,12 @@ async fn a_round_has_its_contenders_place(store: &dyn TestStore) {
 /// may wait for their batch when one of them is released.
 async fn no_acquire_follows_its_own_release(store: &dyn TestStore) {
     let node = store.channel().await.into_node().unwrap();
-    // A cluster batches only on a connection that is open. And a script that the server has not cached is
-    // sent again, which no release can prevent.
-    node.issue_token(&lock("{k}", "ours"), Some(LEASE)).await.unwrap();
     for fenced in [false, true] {
         let locks = [0, 1, 2].map(|number| lock(&format!("{{k}}:{fenced}:{number}"), "ours"));
+        // A cluster batches only on a connection that is open. And a script that the key's server has not cached
+        // is sent again, which no release can prevent.
+        node.issue_token(&locks[1], Some(LEASE)).await.unwrap();
+        node.free(&locks[1]).await.unwrap();
         let acquire = async |lock| {
             if fenced {
                 node.issue_token(lock, Some(LEASE)).await.is_ok()
