@@ -61,7 +61,7 @@ fn postgres_stock_sells_what_it_has_in_each_way() {
     assert!(said.contains("distributed lock      200"), "{said}");
 }
 
-/// An interrupted run of the example of 0.1.10 leaves this table behind.
+/// An interrupted run leaves its table behind, and a reader may have changed the columns.
 #[test]
 fn postgres_stock_replaces_a_table_that_has_no_holder_column() {
     let server = PostgresServer::start();

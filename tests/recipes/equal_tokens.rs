@@ -1,5 +1,5 @@
 //! Two holders run the statements of the page on fencing in every interleaving, on a table that got
-//! its column `holder` later. The control is a stamp without the owner, as printed up to 0.1.10.
+//! its column `holder` later. The control is a stamp without the owner.
 
 use distlock::LockKey;
 use mysql_async::prelude::Queryable;

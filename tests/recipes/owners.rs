@@ -96,7 +96,7 @@ async fn nested_call_with_other_keys_and_its_caller_can_both_write() {
     .await;
 }
 
-/// Programs that follow the manual of 0.1.11 stamp with `owner()`, not with `owner_of`.
+/// A program may stamp with `owner()` instead of `owner_of`.
 #[tokio::test]
 async fn nested_call_with_other_keys_is_admitted_only_with_the_outermost_owner() {
     in_each_format(async |db, [locks, _]| {

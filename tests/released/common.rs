@@ -1,4 +1,4 @@
-//! What the tests of all releases use.
+//! What all of these tests use.
 
 use std::time::Duration;
 

@@ -1,6 +1,5 @@
-//! What scripts could rely on in the command's releases, from commit f21f01e on: features, options,
-//! exit codes, status words, variables and the fields of JSON. Add to this, and never edit it: see
-//! runtime/docs/compatibility.md.
+//! What scripts rely on: the command's features, options, exit codes, status words, variables and the
+//! fields of its JSON. Changing one of them is a break, which needs an upgrade step in the changelog.
 
 use std::fs;
 
@@ -139,116 +138,101 @@ fn json_has_its_fields() {
     assert!(finding.get("mend").is_some(), "{finding}");
 }
 
-/// What version 0.1.1, commit a3dbe91, has added.
-mod since_0_1_1 {
-    use super::*;
-
-    #[test]
-    fn options_of_flock_are_understood() {
-        let place = Place::shared();
-        for words in [
-            "run K true",
-            "run K -c true",
-            "run K --command true",
-            "run -s K true",
-            "run -x K true",
-            "run -e K true",
-            "run --exclusive K true",
-            "run --nb K true",
-            "run --nonblocking K true",
-            "run --timeout 60 K true",
-            "ls --observe 10ms K",
-            "inspect --observe 10ms K",
-        ] {
-            let said = output(&mut place.distlock(words));
-            assert_eq!(said.status.code(), Some(0), "{words}: {}", text(&said.stderr));
-        }
-    }
-
-    #[test]
-    fn new_outcomes_have_their_codes() {
-        let place = Place::shared();
-        assert_eq!(code(&mut place.shell("distlock run $K -c 'true | exit 3'")), 3);
-        assert_eq!(code(&mut place.distlock("run -s -x K true")), 125);
-        assert_eq!(code(&mut place.distlock("run -- true true")), 125);
-
-        let _holder = hold(&place, "");
-        assert_eq!(code(&mut place.distlock("run --nb K true")), 124);
-        assert_eq!(code(&mut place.distlock("ls K")), 0);
-        assert_eq!(code(&mut place.distlock("inspect K")), 0);
-    }
-
-    #[test]
-    fn url_file_may_be_one_for_a_shell_or_a_pipe() {
-        let place = Place::shared();
-        let lines = format!("# Locks\nOTHER=1\nexport DISTLOCK_URL='{}'\n", place.server.url());
-        fs::write(place.folder.path().join("url"), lines).unwrap();
-        for script in [
-            "distlock --url-file url inspect $K",
-            "cat url | distlock --url-file /dev/stdin inspect $K",
-        ] {
-            assert_eq!(code(place.shell(script).env_remove("DISTLOCK_URL")), 0, "{script}");
-        }
-    }
-
-    #[test]
-    fn json_has_its_fields() {
-        let place = Place::alone();
-        let _holder = hold(&place, "");
-        let _waiter = Running::start(&mut place.run("", "true"));
-        until("it waits", || place.is_waited_for());
-        let ask = |words: &str| -> Value {
-            serde_json::from_slice(&output(&mut place.distlock(words)).stdout).expect(words)
-        };
-        let assert_has = |value: &Value, fields: &str| {
-            assert!(fields.split(' ').all(|name| value.get(name).is_some()), "{fields}: {value}");
-        };
-
-        let (status, listed) = (ask("inspect --json K"), ask("ls --json j?b:*"));
-        for lock in [&status, &listed] {
-            assert!(lock["state"].is_string() && lock["problem"].is_boolean(), "{lock}");
-            assert!(lock["callers"].is_u64() && lock["callers_exact"].is_boolean(), "{lock}");
-            assert_has(lock, "name waited_ms");
-        }
-        assert_has(&listed, "lock_state age_ms");
-        assert_has(&status["holders"][0], "state age_ms");
-        assert_has(&status["waiters"][0], "instance stands_by callers callers_exact waited_ms");
+#[test]
+fn options_of_flock_are_understood() {
+    let place = Place::shared();
+    for words in [
+        "run K true",
+        "run K -c true",
+        "run K --command true",
+        "run -s K true",
+        "run -x K true",
+        "run -e K true",
+        "run --exclusive K true",
+        "run --nb K true",
+        "run --nonblocking K true",
+        "run --timeout 60 K true",
+        "ls --observe 10ms K",
+        "inspect --observe 10ms K",
+    ] {
+        let said = output(&mut place.distlock(words));
+        assert_eq!(said.status.code(), Some(0), "{words}: {}", text(&said.stderr));
     }
 }
 
-/// What version 0.1.2, commit a067422, has added.
-mod since_0_1_2 {
-    use super::*;
+#[test]
+fn outcomes_of_flocks_options_and_of_views_have_their_codes() {
+    let place = Place::shared();
+    assert_eq!(code(&mut place.shell("distlock run $K -c 'true | exit 3'")), 3);
+    assert_eq!(code(&mut place.distlock("run -s -x K true")), 125);
+    assert_eq!(code(&mut place.distlock("run -- true true")), 125);
 
-    #[test]
-    fn json_has_its_fields() {
-        let place = Place::alone();
-        let _holder = hold(&place, "");
-        let ask = |words: &str| -> Value {
-            serde_json::from_slice(&output(&mut place.distlock(words)).stdout).expect(words)
-        };
+    let _holder = hold(&place, "");
+    assert_eq!(code(&mut place.distlock("run --nb K true")), 124);
+    assert_eq!(code(&mut place.distlock("ls K")), 0);
+    assert_eq!(code(&mut place.distlock("inspect K")), 0);
+}
 
-        let (status, listed) = (ask("inspect --json K"), ask("ls --json K"));
-        for lock in [&status, &listed] {
-            assert!(lock["holder_count"] == 1 && lock["holder_count_exact"] == true, "{lock}");
-            assert!(lock.get("timing_out_ms").is_some(), "{lock}");
-        }
-        for holder in [&status["holders"][0], &listed] {
-            assert!(holder["judged"].is_boolean() && holder["leader"] == false, "{holder}");
-        }
+#[test]
+fn url_file_may_be_one_for_a_shell_or_a_pipe() {
+    let place = Place::shared();
+    let lines = format!("# Locks\nOTHER=1\nexport DISTLOCK_URL='{}'\n", place.server.url());
+    fs::write(place.folder.path().join("url"), lines).unwrap();
+    for script in [
+        "distlock --url-file url inspect $K",
+        "cat url | distlock --url-file /dev/stdin inspect $K",
+    ] {
+        assert_eq!(code(place.shell(script).env_remove("DISTLOCK_URL")), 0, "{script}");
     }
 }
 
-/// What version 0.1.11, commit 6730bc2b, has added.
-mod since_0_1_11 {
-    use super::*;
+#[test]
+fn json_has_the_states_of_locks() {
+    let place = Place::alone();
+    let _holder = hold(&place, "");
+    let _waiter = Running::start(&mut place.run("", "true"));
+    until("it waits", || place.is_waited_for());
+    let ask = |words: &str| -> Value {
+        serde_json::from_slice(&output(&mut place.distlock(words)).stdout).expect(words)
+    };
+    let assert_has = |value: &Value, fields: &str| {
+        assert!(fields.split(' ').all(|name| value.get(name).is_some()), "{fields}: {value}");
+    };
 
-    #[test]
-    fn too_few_replicas_are_a_failure() {
-        let place = Place::alone();
-        assert_eq!(code(&mut place.distlock("run --min-replicas 0 K true")), 0);
-        assert_eq!(code(&mut place.distlock("run -n --min-replicas 1 K true")), 125);
+    let (status, listed) = (ask("inspect --json K"), ask("ls --json j?b:*"));
+    for lock in [&status, &listed] {
+        assert!(lock["state"].is_string() && lock["problem"].is_boolean(), "{lock}");
+        assert!(lock["callers"].is_u64() && lock["callers_exact"].is_boolean(), "{lock}");
+        assert_has(lock, "name waited_ms");
     }
+    assert_has(&listed, "lock_state age_ms");
+    assert_has(&status["holders"][0], "state age_ms");
+    assert_has(&status["waiters"][0], "instance stands_by callers callers_exact waited_ms");
+}
+
+#[test]
+fn json_has_the_counts_of_holders() {
+    let place = Place::alone();
+    let _holder = hold(&place, "");
+    let ask = |words: &str| -> Value {
+        serde_json::from_slice(&output(&mut place.distlock(words)).stdout).expect(words)
+    };
+
+    let (status, listed) = (ask("inspect --json K"), ask("ls --json K"));
+    for lock in [&status, &listed] {
+        assert!(lock["holder_count"] == 1 && lock["holder_count_exact"] == true, "{lock}");
+        assert!(lock.get("timing_out_ms").is_some(), "{lock}");
+    }
+    for holder in [&status["holders"][0], &listed] {
+        assert!(holder["judged"].is_boolean() && holder["leader"] == false, "{holder}");
+    }
+}
+
+#[test]
+fn too_few_replicas_are_a_failure() {
+    let place = Place::alone();
+    assert_eq!(code(&mut place.distlock("run --min-replicas 0 K true")), 0);
+    assert_eq!(code(&mut place.distlock("run -n --min-replicas 1 K true")), 125);
 }
 
 fn hold(place: &Place, options: &str) -> Running {
