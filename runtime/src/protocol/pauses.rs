@@ -188,8 +188,8 @@ pub(super) fn after_interruption(chance: Chance) -> Duration {
 }
 
 /// The longest pause between retries for a read lock or semaphore. A contender may be admitted as soon
-/// as those ahead of it give up. Older versions of distlock, which use stored format 1, send no message
-/// when they give up, so the contender has to poll.
+/// as those ahead of it are gone, although the lock stays held. One that crashes sends no message, so
+/// the contender has to poll.
 const GROUP_POLL: Duration = Duration::from_secs(1);
 
 /// A TTL in a store ends up to a millisecond late.
