@@ -4,17 +4,20 @@
 //! ZooKeeper has no test here: its locks end with their process, and its tokens are the server's own.
 
 use std::process::Command;
+use std::time::Duration;
 
-use distlock::LockClient;
+use distlock::{LockClient, LockKey};
+use futures_util::future::try_join_all;
 use serde_json::Value;
 use testkit::{
-    Cluster, Etcd, MariadbServer, PostgresServer, RedisServer, mysql_query, patient,
+    Cluster, Etcd, MariadbServer, PostgresServer, RedisServer, eventually, mysql_query, patient,
     postgres_query, repository,
 };
 
 use super::data::Extra::{Claims, Detached, Groups};
 use super::data::Format::{One, Three, Two};
 use super::data::{Data, FENCED, Format, LEASE};
+use crate::common::LIMIT;
 
 #[tokio::test]
 async fn redis_opens_formats_1_to_3() {
@@ -87,6 +90,25 @@ async fn postgres_opens_schemas_1_to_3_without_migrate() {
         let (url, data) = postgres_with(&format!("unmigrated_{schema}"), schema, commit, format);
         data.assert_opens_whole(&client(url)).await;
     }
+}
+
+/// That schema has no functions that renew several readers in one call.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn postgres_renews_readers_in_schema_1() {
+    let (schema, commit, format) = SCHEMAS[0];
+    let (url, _) = postgres_with("renewed", schema, commit, format);
+    let locks = client(url.clone());
+    let read = |key| locks.lock(LockKey::literal(key)).shared().lease(Duration::from_secs(15));
+    let keys = ["report", "report", "report", "manual", "manual", "other"];
+    let guards = try_join_all(keys.map(|key| read(key).acquire())).await.unwrap();
+
+    let value = |query: &str| postgres_query(&url, query)[0].get(0).unwrap().to_owned();
+    let first_leases_end = value("SELECT now() + interval '15 s'");
+    let renewed =
+        format!("SELECT count(*) FROM distlock.holders WHERE expires > '{first_leases_end}'");
+    // Five holders were stored before.
+    eventually("all are renewed", LIMIT, async || value(&renewed) == "11").await;
+    assert!(guards.iter().all(|guard| !guard.is_lost()));
 }
 
 #[tokio::test]
