@@ -48,6 +48,9 @@ pub(crate) const ANSWERED: Duration = ms(2_000);
 /// wake-up. By a poll it would take half a minute.
 pub(crate) const WOKEN: Duration = ms(8_000);
 
+/// How long a key stays after its function was cut off, if no call of its name has returned yet.
+pub(crate) const SETTLES: Duration = ms(2_000);
+
 /// A client whose waiters have no reason to ask the store again while a test lasts: they poll
 /// rarely, and the leases that they would outwait are long. Give them a [`LONG`] wait, too.
 pub(crate) fn unpolled(builder: LockClientBuilder) -> LockClient {
@@ -175,6 +178,16 @@ pub(crate) async fn queued_at(server: &RedisServer, key: &str, count: usize) {
 /// half the default lease on a real server.
 pub(crate) async fn freed(store: &Store, key: &str) {
     freed_within(store, key, bound(store, ms(200), SOON)).await;
+}
+
+/// Like [`freed`], for a key whose function was cut off.
+pub(crate) async fn freed_after_a_moment(store: &Store, key: &str) {
+    freed_within(store, key, SETTLES + bound(store, ms(200), SOON)).await;
+}
+
+/// Makes one short call, so that the keys of later calls that are cut off stay only briefly.
+pub(crate) async fn make_a_short_call(client: &LockClient) {
+    client.on(&unique_key("short")).wait(LONG).run(|_| async {}).await.unwrap();
 }
 
 /// Waits until nobody holds `key`, for whatever reason.

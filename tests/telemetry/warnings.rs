@@ -293,36 +293,6 @@ async fn retry_errors_without_a_wait_is_logged_once_for_each_name() {
     assert!(told[0].contains("lock=mail") && told[1].contains("lock=cart"), "{told:?}");
 }
 
-#[tokio::test(start_paused = true)]
-async fn keys_with_different_min_holds_get_one_warning() {
-    lock_template! { PER_SECOND = "second", max_holders = 5, min_hold = "1s" }
-    lock_template! { PER_MINUTE = "minute", max_holders = 8, min_hold = "1m" }
-    lock_template! { ALSO_PER_SECOND = "also", max_holders = 5, min_hold = "1s" }
-    #[distributed_lock(keys = [PER_SECOND.key(), PER_MINUTE.key()], client = locks)]
-    async fn call(locks: &LockClient) -> Result<(), LockError> {
-        Ok(())
-    }
-    if testkit::ran_in_own_process() {
-        return;
-    }
-    drop(warnings());
-    let locks = LockClient::in_memory();
-    for request in [
-        locks.lock_all([PER_SECOND.key(), ALSO_PER_SECOND.key()]),
-        locks.lock_all([LockKey::literal("plain"), PER_MINUTE.key()]),
-        locks.lock_all([PER_SECOND.key(), PER_MINUTE.key()]).min_hold(Duration::from_secs(1)),
-    ] {
-        request.run(|_| async {}).await.unwrap();
-    }
-    assert_eq!(about("min_hold"), [""; 0]);
-
-    call(&locks).await.unwrap();
-    call(&locks).await.unwrap();
-
-    let [warning] = &about("min_hold")[..] else { panic!("{:?}", warnings()) };
-    assert!(warning.contains("stack") && warning.contains("minute, second"), "{warning}");
-}
-
 #[test]
 fn nodes_of_a_quorum_on_one_server_are_logged_and_accepted() {
     if testkit::ran_in_own_process() {

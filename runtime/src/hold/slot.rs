@@ -11,11 +11,9 @@ use super::wait_mode::WaitMode;
 use crate::backend::slots::{Slot, Slots, Turn};
 use crate::backend::{Channel, StoreError};
 use crate::observe::telemetry;
-use crate::state::ClientState;
 
 /// Waits for a slot for the time that is `left`. After a refusal there is nothing to release.
 pub(super) async fn wait(
-    client: &ClientState,
     channel: &Arc<dyn Channel>,
     slots: &Slots,
     key: &Arc<str>,
@@ -29,8 +27,8 @@ pub(super) async fn wait(
     };
     let since = Instant::now();
     let (probed, key) = (Arc::clone(channel), Arc::clone(key));
-    let taking = pin!(client.unless_shut_down(slots.take(turn, move || probed.inspect(&key))));
-    if let Some(slot) = within_wait(left, taking).await?.ok_or(Refusal::ShutDown)? {
+    let taking = pin!(slots.take(turn, move || probed.inspect(&key)));
+    if let Some(slot) = within_wait(left, taking).await? {
         if channel.is_open() {
             return Ok(slot);
         }

@@ -1,10 +1,11 @@
 //! A call that is dropped at any of its awaits leaves nothing: no key, no place in a queue, no
-//! renewal; and the next caller gets in at once.
+//! renewal; and the next caller gets in, after a moment if the call's function had begun.
 //!
 //! Each call is polled n times and dropped, for every n until it is done: once right after the n-th
 //! poll, and once when it has been woken again but not polled. On Redis each reply comes late, so
 //! that every stage lasts.
 
+use std::cell::Cell;
 use std::future::Future;
 use std::pin::pin;
 use std::sync::Arc;
@@ -20,7 +21,10 @@ use testkit::{
 use tokio::sync::{Notify, OnceCell};
 use tokio::time::Instant;
 
-use crate::common::{LONG, LockText, SLACK, SOON, bound, literal, ms, waits_for_its_own};
+use crate::common::{
+    LONG, LockText, SETTLES, SLACK, SOON, bound, freed_after_a_moment, literal, make_a_short_call,
+    ms, waits_for_its_own,
+};
 
 on_every_store! {
     dropped_run_leaves_nothing,
@@ -67,6 +71,13 @@ impl Scene {
             Some(proxy) => patient(proxy.url()),
         };
         builder.lease(LEASE).wait(LONG).build().unwrap()
+    }
+
+    /// A client whose keys stay for about 100 ms after a function was cut off.
+    async fn used_client(&self) -> LockClient {
+        let client = self.client();
+        make_a_short_call(&client).await;
+        client
     }
 
     /// Another client, which has connected already: on a busy machine that can outlast a short wait.
@@ -202,8 +213,7 @@ async fn body(client: &LockClient, key: &str) {
 
 async fn dropped_run_leaves_nothing(store: Store) {
     let (scene, key) = (Scene::of(store), unique_key("cancel-run"));
-    let client = scene.client();
-    client.holder(literal(&key)).await.unwrap();
+    let client = scene.used_client().await;
     let call = || client.on(&key).run(|_| body(&client, &key));
 
     at_every_await(call, async |n| scene.nothing_is_left(&key, n).await).await;
@@ -213,24 +223,36 @@ async fn dropped_run_leaves_nothing(store: Store) {
 
 async fn dropped_first_call_of_a_client_leaves_nothing(store: Store) {
     let (scene, key) = (Scene::of(store), unique_key("cancel-first"));
+    let has_begun = &Cell::new(false);
     // Use a new client each time, so that the call has to connect too.
     let call = || {
         let client = scene.client();
+        let function = async |_| {
+            has_begun.set(true);
+            tokio::task::yield_now().await;
+            has_begun.set(false);
+        };
         let request = client.on(&key);
         async move {
-            request.run(|_| tokio::task::yield_now()).await.unwrap();
+            request.run(function).await.unwrap();
             drop(client);
         }
     };
 
-    at_every_await(call, async |n| scene.nothing_is_left(&key, n).await).await;
+    at_every_await(call, async |n| {
+        if has_begun.take() {
+            tokio::time::sleep(SETTLES).await;
+        }
+        scene.nothing_is_left(&key, n).await;
+    })
+    .await;
 
     scene.nothing_is_sent_for(&key).await;
 }
 
 async fn dropped_waiter_leaves_nothing(store: Store) {
     let (scene, key) = (Scene::of(store), unique_key("cancel-wait"));
-    let client = scene.client();
+    let client = scene.used_client().await;
     let holder = scene.rival().await;
     for moment in [Moment::AfterPoll, Moment::AfterWake] {
         for polls in 0.. {
@@ -253,7 +275,7 @@ async fn dropped_waiter_leaves_nothing(store: Store) {
 
 async fn dropped_waiter_behind_another_leaves_the_other_its_turn(store: Store) {
     let (scene, key) = (Scene::of(store), unique_key("cancel-heir"));
-    let client = scene.client();
+    let client = scene.used_client().await;
     let holder = scene.rival().await;
     for moment in [Moment::AfterPoll, Moment::AfterWake] {
         for polls in 1.. {
@@ -280,7 +302,7 @@ async fn dropped_waiter_behind_another_leaves_the_other_its_turn(store: Store) {
 /// The lock is passed on inside of the client, at different moments of the waiter's life.
 async fn dropped_local_waiter_leaves_nothing(store: Store) {
     let (scene, key) = (Scene::of(store), unique_key("cancel-local"));
-    let client = scene.client();
+    let client = scene.used_client().await;
     for moment in [Moment::AfterPoll, Moment::AfterWake] {
         for held_for in [ms(0), ms(5), 3 * DELAY] {
             for polls in 0.. {
@@ -317,7 +339,7 @@ async fn dropped_try_leaves_nothing(store: Store) {
 async fn dropped_call_on_several_keys_leaves_nothing(store: Store) {
     let scene = Scene::of(store);
     let (a, b) = (unique_key("cancel-all-a"), unique_key("cancel-all-b"));
-    let client = scene.client();
+    let client = scene.used_client().await;
     let call = || client.lock_all([literal(&a), literal(&b)]).run(|_| tokio::task::yield_now());
 
     at_every_await(call, async |n| {
@@ -331,27 +353,30 @@ async fn dropped_call_on_several_keys_leaves_nothing(store: Store) {
 
 async fn dropped_nested_call_leaves_the_outer_hold_alone(store: Store) {
     let (scene, key) = (Scene::of(store), unique_key("cancel-nested"));
-    let client = scene.client();
-    let guard = client.on(&key).acquire().await.unwrap();
-    let call = || {
-        guard.scope(async {
-            // A sibling runs first, so that the call is also dropped while it waits for its turn.
-            let sibling = client.on(&key).run(|_| tokio::time::sleep(ms(5)));
-            tokio::join!(sibling, client.on(&key).run(|_| body(&client, &key)))
-        })
-    };
+    let client = scene.used_client().await;
+    for moment in [Moment::AfterPoll, Moment::AfterWake] {
+        for polls in 0.. {
+            let guard = client.on(&key).acquire().await.unwrap();
+            let call = guard.scope(async {
+                // A sibling runs first, so that the call is also dropped while it waits for its turn.
+                let sibling = client.on(&key).run(|_| tokio::time::sleep(ms(5)));
+                tokio::join!(sibling, client.on(&key).run(|_| body(&client, &key)))
+            });
 
-    at_every_await(call, async |n| {
-        let owner = scene.store.owner_of(&key).await;
-        assert_eq!(owner.as_deref(), Some(guard.owner()), "n = {n}");
-        assert!(!guard.is_lost());
-        let next = guard.scope(client.on(&key).wait(ms(0)).run(|_| async {}));
-        next.await.unwrap().expect("the next nested call enters at once");
-    })
-    .await;
+            let done = dropped_after(polls, moment, call).await;
 
-    guard.release().await.unwrap();
-    scene.nothing_is_left(&key, 0).await;
+            let owner = scene.store.owner_of(&key).await;
+            assert_eq!(owner.as_deref(), Some(guard.owner()), "n = {polls}");
+            assert!(!guard.is_lost());
+            let next = guard.scope(client.on(&key).wait(SETTLES + SLACK).run(|_| async {}));
+            next.await.unwrap().expect("the next nested call enters");
+            guard.release().await.unwrap();
+            scene.nothing_is_left(&key, polls).await;
+            if done {
+                break;
+            }
+        }
+    }
 }
 
 async fn dropped_release_goes_on_in_the_background(store: Store) {
@@ -404,7 +429,7 @@ async fn dropped_shutdown_can_be_called_again(store: Store) {
     let (scene, key) = (Scene::of(store), unique_key("cancel-shutdown"));
     for moment in [Moment::AfterPoll, Moment::AfterWake] {
         for polls in 0.. {
-            let client = scene.client();
+            let client = scene.used_client().await;
             let (begin, begun) = tokio::sync::oneshot::channel::<()>();
             let call = tokio::spawn(client.on(&key).run(|_| async {
                 begin.send(()).unwrap();
@@ -425,7 +450,7 @@ async fn dropped_shutdown_can_be_called_again(store: Store) {
             client.shutdown(ms(30)).await.unwrap();
             let error = call.await.unwrap().unwrap_err();
             assert_eq!(error.kind(), LockErrorKind::ShutDown);
-            assert_eq!(scene.store.owner_of(&key).await, None);
+            freed_after_a_moment(&scene.store, &key).await;
             scene.nothing_is_left(&key, polls).await;
             if done {
                 break;

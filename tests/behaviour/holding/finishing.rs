@@ -288,6 +288,7 @@ async fn future_that_panicked_is_never_polled_again() {
 
     drop(call);
 
+    sleep(crate::common::SETTLES).await;
     give_up(pending::<()>()).await;
     assert_eq!((shop.diary(), shop.is_held("stock")), (before, false));
 }

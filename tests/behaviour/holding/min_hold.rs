@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use distlock::LockErrorKind;
 use distlock::settings::{LockOptions, Release};
+use distlock::{LockClient, LockErrorKind, lock_template};
 use testkit::{
     Data, Proxy, RedisServer, Store, acquire_command, eventually, on_every_store, patient, scripts,
     unique_key,
@@ -21,6 +21,7 @@ on_every_store! {
     lock_is_passed_on_at_its_time: min_hold,
     releases_in_the_background_leave_the_key: min_hold,
     places_beside_others_stay_as_well: min_hold groups,
+    each_of_several_keys_keeps_its_own_min_hold: min_hold,
 }
 
 /// The `min_hold` of these tests: longer than any delay on a busy machine.
@@ -171,7 +172,7 @@ async fn faults_are_retried_for_as_long_as_the_call_says() {
 async fn job_runs_though_the_answer_to_its_first_try_is_lost() {
     let server = RedisServer::start();
     let proxy = Proxy::start(server.address());
-    let client = distlock::LockClient::connect(&proxy.url()).await.unwrap();
+    let client = LockClient::connect(&proxy.url()).await.unwrap();
     let key = unique_key("lost-answer");
     proxy.cut_at_next_reply(acquire_command());
     let options = once_a_tick().retry_errors(LONG);
@@ -191,4 +192,40 @@ async fn release_is_repeated_until_the_key_has_a_resting_owner() {
     guard.release().await.unwrap();
 
     eventually("it rests", LONG, async || server.run::<String>(&["GET", "k"]) != owner).await;
+}
+
+async fn each_of_several_keys_keeps_its_own_min_hold(store: Store) {
+    lock_template! { BRIEF = "brief:<id>", min_hold = "20s" }
+    lock_template! { LASTING = "lasting:<id>", min_hold = "10m" }
+    let (id, plain) = (unique_key("own").replace(':', "-"), unique_key("plain"));
+    let keys = [BRIEF.key(&id), LASTING.key(&id), crate::common::literal(&plain)];
+    let is_kept = async |name: &str, least: Duration, most: Duration| {
+        let left = store.remaining(&format!("{name}:{id}")).await;
+        assert!(left.is_some_and(|left| least < left && left <= most), "{name}: {left:?}");
+    };
+    let are_kept = async || {
+        is_kept("brief", ms(10_000), ms(21_000)).await;
+        is_kept("lasting", 9 * LONG, 11 * LONG).await;
+    };
+
+    // The keys must also stay if the process crashes while it holds them.
+    store.client().lock_all(keys).wait(LONG).run(|_| are_kept()).await.unwrap();
+
+    are_kept().await;
+    assert_eq!(store.owner_of(&plain).await, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn call_with_two_rate_limits_obeys_both() {
+    lock_template! { PER_SECOND = "second", max_holders = 2, min_hold = "1s" }
+    lock_template! { PER_MINUTE = "minute", max_holders = 6, min_hold = "1m" }
+    let (client, mut passed) = (LockClient::in_memory(), 0);
+
+    for _ in 0..20 {
+        let call = client.lock_all([PER_SECOND.key(), PER_MINUTE.key()]).run(async |_| ());
+        passed += u32::from(call.await.is_ok());
+        sleep(ms(1_100)).await;
+    }
+
+    assert_eq!(passed, 6);
 }

@@ -5,6 +5,7 @@ mod acquire;
 mod background;
 mod blocking_work;
 mod cancel;
+mod cut_off;
 mod finishing;
 mod handing_over;
 mod held;

@@ -230,8 +230,7 @@ async fn panic_in_a_nested_call_lets_its_sibling_in(store: Store) {
         });
         let panicked = std::panic::AssertUnwindSafe(panics).catch_unwind().await;
         assert!(panicked.is_err());
-        let sibling =
-            client.on(&key).wait(ms(0)).run(|held| async move { held.owner().to_owned() });
+        let sibling = client.on(&key).wait(SOON).run(|held| async move { held.owner().to_owned() });
         assert_eq!(sibling.await.unwrap(), outer.owner(), "inside of the outer call as before");
     });
 

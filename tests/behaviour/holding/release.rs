@@ -10,7 +10,9 @@ use testkit::{Store, eventually, on_every_store, unique_key};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::common::{LONG, LockText, SOON, StandsNow, freed, ms, never_ends};
+use crate::common::{
+    LONG, LockText, SOON, StandsNow, freed, freed_after_a_moment, make_a_short_call, ms, never_ends,
+};
 
 on_every_store! {
     value_error_and_return_release,
@@ -52,7 +54,7 @@ async fn panic_releases(store: Store) {
     let panicked: Result<Result<(), _>, _> = AssertUnwindSafe(call).catch_unwind().await;
 
     assert!(panicked.is_err());
-    freed(&store, &key).await;
+    freed_after_a_moment(&store, &key).await;
     // The client is as good as before.
     client.on(&key).run(|_| async {}).await.unwrap();
 }
@@ -64,7 +66,7 @@ async fn dropped_locked_function_releases_in_the_background(store: Store) {
 
     call.abort();
 
-    freed(&store, &key).await;
+    freed_after_a_moment(&store, &key).await;
 }
 
 async fn dropped_guard_releases_in_the_background(store: Store) {
@@ -77,6 +79,7 @@ async fn dropped_guard_releases_in_the_background(store: Store) {
 
 async fn locked_function_dropped_at_any_await_leaves_nothing(store: Store) {
     let (key, client) = (unique_key("any-await"), store.client());
+    make_a_short_call(&client).await;
     let rounds = 500;
     for round in 0..rounds {
         let mut call = Box::pin(client.on(&key).wait(LONG).run(|_| async {
@@ -95,7 +98,7 @@ async fn locked_function_dropped_at_any_await_leaves_nothing(store: Store) {
             }
         }
         drop(call);
-        // The next caller is not held up by what is left.
+        // The next caller is held up for only a moment by what is left.
         if round % 50 == 0 {
             freed(&store, &key).await;
         }
@@ -274,7 +277,7 @@ async fn future_dropped_outside_of_any_runtime_releases(store: Store) {
 
     on_a_thread(move || drop(call));
 
-    freed(&store, &key).await;
+    freed_after_a_moment(&store, &key).await;
 }
 
 async fn waiter_is_served_by_a_guard_dropped_outside_of_any_runtime(store: Store) {

@@ -149,7 +149,7 @@ async fn nested_call_on_one_of_them_enters(store: Store) {
 
 async fn losing_one_key_cancels_the_locked_function(store: Store) {
     let ((a, b), client) = (keys(), store.client());
-    let lease = ms(6_000);
+    let lease = ms(9_000);
     let call = on_all(&client, &[&a, &b]).lease(lease).run(|held| async {
         store.remove(&b).await;
         never_ends(held).await;
@@ -160,7 +160,7 @@ async fn losing_one_key_cancels_the_locked_function(store: Store) {
     assert_eq!(error.kind(), LockErrorKind::Lost { completed: false });
     assert_eq!(error.key(), Some(&*b));
     // `a` was renewed together with `b`, so without a release it would stay for a lease.
-    let within = bound(&store, ms(200), lease / 2);
+    let within = crate::common::SETTLES + bound(&store, ms(200), lease / 3);
     eventually("a is free", within, async || store.owner_of(&a).await.is_none()).await;
 }
 

@@ -1,5 +1,6 @@
 //! The program around a client: its threads, runtimes, forks and end.
 
+mod begun_work;
 mod blocking;
 mod cancelled_on_quorum;
 #[cfg(unix)]

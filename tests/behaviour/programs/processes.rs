@@ -438,8 +438,8 @@ pub(crate) fn freeze_and_kill_processes(url: &str) {
     assert!(seen.completed > 20, "{seen:#?}");
 }
 
-/// 30 keys are freed at once when their process shuts down gracefully, and expire when it is
-/// killed.
+/// 30 keys are freed after a moment when their process shuts down gracefully, and after their lease
+/// when it is killed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn locks_are_released_at_shutdown_and_expire_after_a_kill() {
     let (server, witness) = (RedisServer::start(), Witness::start());
@@ -462,7 +462,7 @@ async fn locks_are_released_at_shutdown_and_expire_after_a_kill() {
         if in_order {
             player.tell("shut down");
             witness.wait_for_word("is down");
-            assert_eq!(held().await, 0, "released when it says so");
+            eventually("the keys have expired", lease / 3, async || held().await == 0).await;
             assert!(start.elapsed() < lease / 2, "{:?}", start.elapsed());
             assert!(tokio::task::block_in_place(|| player.wait(SOON)));
         } else {

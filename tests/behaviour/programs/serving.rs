@@ -187,10 +187,12 @@ async fn last_replies_are_sent_after_the_shutdown_and_the_losses_are_named() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn task_in_the_last_fifth_is_reported_only_if_it_is_refused_or_does_not_end() {
+async fn task_in_the_last_fifth_is_reported_only_if_it_is_refused_at_the_deadline_or_does_not_end()
+{
     for (lasts, locks_again, loss) in [
         (95, false, None),
-        (85, true, Some("refused calls (1)")),
+        (85, true, None),
+        (95, true, Some("refused calls (1)")),
         (200, false, Some("unfinished tasks (1)")),
     ] {
         let client = LockClient::in_memory();

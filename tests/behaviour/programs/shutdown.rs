@@ -14,8 +14,8 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use crate::common::{
-    Inside, LONG, LockText, PAST_ONE_LEASE, RENEWED, SOON, bound, connected, freed, literal, ms,
-    poll_once, queued, slack,
+    Inside, LONG, LockText, PAST_ONE_LEASE, RENEWED, SOON, bound, connected, freed,
+    freed_after_a_moment, literal, ms, poll_once, queued, slack,
 };
 
 on_every_store! {
@@ -95,7 +95,7 @@ async fn endless_locked_functions_are_cancelled_and_their_locks_released(store: 
     assert!(took >= ms(100) && took <= ms(100) + slack(&store), "{took:?}");
     assert_eq!(inside.now(), 0, "all bodies are dropped");
     for key in &keys {
-        assert_eq!(store.owner_of(key).await, None, "released by the time shutdown returns");
+        freed_after_a_moment(&store, key).await;
     }
     for call in calls {
         assert_eq!(call.await.unwrap().unwrap_err().kind(), LockErrorKind::ShutDown);

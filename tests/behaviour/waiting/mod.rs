@@ -7,6 +7,7 @@ mod dead_waiters;
 mod distant;
 mod early_confirm;
 mod forged_grant;
+mod impatient;
 mod in_doubt;
 mod latency;
 mod lost_wake_ups;

@@ -7,6 +7,7 @@
 //! one descends from the other. It must not depend on which call the library makes a nested call wait in.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,6 +15,7 @@ use std::time::Duration;
 use distlock::{HeldLock, LockClient, LockKey};
 
 use crate::judge::Rule;
+use crate::settling;
 use crate::tasks::Thread;
 use crate::world::sim;
 
@@ -92,9 +94,11 @@ impl Turn {
         self.outer.is_some()
     }
 
-    /// Whether its call may have to wait for it. A nested call waits only for its [`rivals`](Self::rivals).
+    /// Whether its call may have to wait for it. A nested call waits only for its [`rivals`](Self::rivals),
+    /// and after a function was cut off.
     pub(crate) fn may_wait(&self) -> bool {
-        !self.is_reentry() || self.limit != u32::MAX && self.has_met_a_rival.get()
+        let settles = self.made_at < sim().judge.borrow_mut().key(self.key).nested_wait_until;
+        !self.is_reentry() || self.limit != u32::MAX && (self.has_met_a_rival.get() || settles)
     }
 
     pub(crate) fn has_begun(&self) -> bool {
@@ -111,6 +115,7 @@ impl Turn {
             sim.judge.borrow().owners(self.process, key).cloned().collect()
         });
         expect_in_store(key, &self.owners.borrow());
+        settling::expect_no_statement(key);
         sim.judge.borrow_mut().check(&sim);
         let counts = |turn: &Self| turn.has_begun() && (turn.is_reentry() || !turn.is_ousted.get());
         let others = self.rivals().into_iter().filter(|rival| counts(rival)).count();
@@ -170,6 +175,12 @@ impl Chain {
     /// How many holders the lock of `key` allows, if the code is inside of it.
     pub(crate) fn limit_of(&self, key: &str) -> Option<u32> {
         self.find(key).map(|link| link.limit)
+    }
+
+    /// The keys of the exclusive locks around the code.
+    pub(crate) fn exclusive_keys(&self) -> Vec<&'static str> {
+        let keys = self.links.iter().filter(|link| link.limit == 1).map(|link| link.key);
+        keys.collect::<BTreeSet<_>>().into_iter().collect()
     }
 
     /// What a helper task keeps: the locks, but not the turns of nested calls.

@@ -14,6 +14,7 @@ use tokio::time::sleep;
 use crate::causes::expect_cause;
 use crate::judge::Rule;
 use crate::plan::ms;
+use crate::settling::{self, Statement};
 use crate::steps::{expect_cause_in, take_token, use_lock};
 use crate::store::EPOCH;
 use crate::tasks::Thread;
@@ -88,7 +89,11 @@ pub(crate) async fn serve_ticks(process: usize, ticks: Rc<Ticks>) {
         sim.require(is_wanted, Rule::Ticks, || {
             format!("the tick of {at:?} is claimed after the drain")
         });
+        settling::expect_no_statement(JOB);
+        let mut statement = Statement::new(process, &[JOB], vec![JOB], &tick);
+        statement.note_poll();
         sleep(sim.plan.time(&sim.dice, LONGEST_WORK)).await;
+        statement.complete();
         ticks.finished.borrow_mut().insert(at);
     });
     expect_cause(&served.await, sim.now());

@@ -28,6 +28,7 @@ mod nesting;
 mod network;
 mod plan;
 mod release_order;
+mod settling;
 mod socket;
 mod steps;
 mod store;

@@ -9,7 +9,7 @@ use distlock::{LockClient, LockError, LockErrorKind, LockGuard, LockKey};
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 use tokio::sync::{Notify, watch};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::busy;
 use crate::calls::{Call, Guarded};
@@ -138,18 +138,24 @@ async fn use_locks(process: usize, queue: Rc<Queue>) {
     }
 }
 
-/// Starts calls with one `wait` at a fixed rate, whatever becomes of earlier ones.
+/// Starts calls with one `wait` at a fixed rate, whatever becomes of earlier ones. They may all have one
+/// timeout too, which is shorter.
 async fn overload(process: usize) {
     let sim = sim();
     let (plan, dice) = (&sim.plan, &sim.dice);
-    let (gap, chain) = (dice.up_to(plan.latency * 2) + ms(1), Chain::default);
+    let gap = dice.up_to(plan.latency * 2) + ms(1);
     let wait = dice.up_to(plan.pace.min(gap * 20)) + gap * 8;
+    let limit = (plan.has(Feature::Drops) && dice.one_in(2)).then_some(wait * 3 / 4);
     sim.network.pause(plan.pace).await;
     for _ in 0..10 + dice.below(20) {
         let client = sim.client(process);
         sim.spawn_user(process, async move {
-            let call = Call::draw_with(process, &chain(), Some(wait));
-            maybe_drop(call.make(&client, &chain())).await;
+            let chain = Chain::default();
+            let call = Call::draw_with(process, &chain, Some(wait)).make(&client, &chain);
+            match limit {
+                Some(limit) => drop(timeout(limit, call).await),
+                None => drop(maybe_drop(call).await),
+            }
         });
         sleep(gap).await;
     }

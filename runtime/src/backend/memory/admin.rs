@@ -43,7 +43,7 @@ impl State {
     }
 
     /// See [`AdminChannel::replace`](crate::backend::AdminChannel::replace).
-    pub(super) fn replace(
+    pub(crate) fn replace(
         &mut self,
         former: Option<&str>,
         lock: &Lock,

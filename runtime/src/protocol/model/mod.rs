@@ -33,6 +33,7 @@
 //! | release without a look at the owner | never two valid holds |
 //! | a claim counts although its confirmation was refused | never two valid holds |
 //! | a lock is passed on and released as well | never two valid holds; no hold under an owner that was given up |
+//! | the lock of a dropped function is released immediately | no hold while a statement may take effect |
 //! | a renewal's reply counts after the deadline | a hold that has ended stays ended |
 //! | an early confirmation's reply counts however late it is read | no stale early confirmation wins |
 //! | a renewal is sent after the end of its hold | no renewal, nor any other use of an owner, after its release |
@@ -55,8 +56,8 @@
 //!
 //! # What is not modelled
 //!
-//! Several keys; other programs' values; `min_hold`, `detach` and `attach`, which send the requests
-//! that shorten a lease; `max_hold`, `max_waiters`, fencing tokens, reentrancy and
+//! Several keys; other programs' values; `min_hold`, `detach` and `attach`; the three requests that
+//! let the lock of a dropped function expire, which are one here; the newest waiter going first; `max_hold`, `max_waiters`, fencing tokens, reentrancy and
 //! shutdown; callers that try once; callers with different leases; a store that loses locks, or has
 //! a queue but no messages; clock drift (its margin is tested in `protocol/hold.rs`); the death of a
 //! driver alone; re-subscription, which only makes contenders retry earlier; a release that waits

@@ -1,7 +1,7 @@
 -- Releases an owner's lock and notifies the waiters.
 --
 -- KEYS[1]  lock     hash: owner -> entries
--- ARGV[1]  owner
+-- ARGV[1]  owner    empty to release nothing, and only notify the waiters that the TTL is shorter now
 -- ARGV[2]  channel  the channel that this lock's waiters subscribe to
 -- ARGV[3]  command  PUBLISH, or SPUBLISH in a cluster
 --
@@ -38,6 +38,9 @@ elseif state == FREE then
   -- The lock expired or was deleted, so no other release will notify the waiters.
   tell()
   return 2
+elseif owner == '' then
+  tell()
+  return 3
 end
 -- The key is not read again: while its slot moves, a command on a deleted key is an error.
 if redis.call('HDEL', lock, owner) == 0 or fields > 1 then
