@@ -47,4 +47,15 @@ async fn fine(sku_id: u64) -> Result<u64, LockError> {
     Ok(sku_id)
 }
 
+#[distributed_lock(key = "hotel:#hotelCode")]
+async fn java_style(hotel_code: u64) -> Result<u64, LockError> {
+    Ok(hotel_code)
+}
+
+// Keeps a key that is deployed.
+#[distributed_lock(key = lock_key!("hotel:#hotelCode"))]
+async fn deployed(hotel_code: u64) -> Result<u64, LockError> {
+    Ok(hotel_code)
+}
+
 fn main() {}

@@ -35,6 +35,29 @@ fn placeholders_of_other_tools_are_refused_where_a_value_has_that_name() {
 }
 
 #[test]
+fn name_in_camel_case_is_refused_like_the_name_itself() {
+    for (template, mistake, remedy) in [
+        ("stock:#skuId", "#skuId", "`<sku_id>`"),
+        ("stock:#skuID:lock", "#skuID", "`<sku_id>`"),
+        ("stock:$skuId", "$skuId", "`<sku_id>`"),
+        ("/skus/:skuId", "/:skuId", "`<sku_id>`"),
+        ("stock:{skuId}", "{skuId}", "`<sku_id>`"),
+        ("stock:#{#skuId}", "#{#skuId}", "`<sku_id>`"),
+        ("<order_line.id>:${skuId}", "${skuId}", "`<sku_id>`"),
+        ("stock:#orderLine.id", "#orderLine", "`<order_line>`"),
+        ("stock:#{orderLine.id}:<sku_id>", "#{orderLine.id}", "`<order_line.id>`"),
+        ("hotel:#hotelCode", "#hotelCode", "`<_hotel_code>`"),
+    ] {
+        let parsed = Template::parse(template).unwrap();
+
+        let error = parsed.check_literals(["order_line", "sku_id", "_hotel_code"]).unwrap_err();
+
+        assert_eq!(&template[error.span()], mistake, "{template}");
+        assert!(error.remedy().starts_with(&format!("write {remedy}")), "{error}");
+    }
+}
+
+#[test]
 fn placeholders_of_format_are_refused_whatever_values_there_are() {
     for (template, mistake) in [
         ("stock:{}", "{}"),
@@ -62,6 +85,9 @@ fn hash_tags_and_other_text_are_left_alone() {
         "{order:locks}:<sku_id>",
         "{order.lines}:<order.id>",
         "issue#order:<order.id>",
+        "{skuId}:<sku_id>",
+        "stock#skuId:<sku_id>",
+        "stock:#skuIds:#skuid:#Order:$SKU_ID",
         "costs $5, #1",
         "stock:order:sku_id",
         "stock:$sku_ids:#order2:/:orders",
