@@ -39,7 +39,7 @@ fn recipes_compile_with_the_dependencies_that_their_page_names() {
 
     for (name, code, dependencies) in crates {
         let dependencies = dependencies.lines().map(|line| line.split(' ').next().unwrap());
-        // Only `forbid` makes an error of a warning of the macros.
+        // No recipe may need to allow a likely mistake.
         let checked = UserCrate::new(&code, dependencies).check(&["--forbid=deprecated"]);
         checked.unwrap_or_else(|errors| panic!("{name}: {errors}"));
     }

@@ -38,6 +38,12 @@ impl UserCrate {
         Self { folder, rustc }
     }
 
+    /// Caps the lints, as Cargo does for a dependency from a registry or from git.
+    pub(crate) fn like_a_dependency(mut self) -> Self {
+        self.rustc.arg("--cap-lints=allow");
+        self
+    }
+
     /// Type-checks the crate. Both outcomes contain the compiler's messages.
     pub(crate) fn check(mut self, flags: &[&str]) -> Result<String, String> {
         messages(self.rustc.args(["--crate-type=lib", "--emit=metadata"]).args(flags))

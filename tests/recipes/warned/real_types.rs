@@ -10,17 +10,17 @@ use sqlx::{PgConnection, PgPool, PgTransaction, Postgres, Transaction};
 type Done = Result<(), LockError>;
 
 #[distributed_lock(key = "stock")]
-async fn of_sqlx(_tx: &mut Transaction<'_, Postgres>) -> Done { // warns: borrowed_transaction
+async fn of_sqlx(_tx: &mut Transaction<'_, Postgres>) -> Done { // refused: borrowed_transaction
     Ok(())
 }
 
 #[distributed_lock(key = "stock")]
-async fn alias(_tx: &mut PgTransaction<'static>) -> Done { // warns: borrowed_transaction
+async fn alias(_tx: &mut PgTransaction<'static>) -> Done { // refused: borrowed_transaction
     Ok(())
 }
 
 #[distributed_lock(key = "stock")]
-async fn of_tokio_postgres(_tx: &tokio_postgres::Transaction<'_>) -> Done { // warns: borrowed_transaction
+async fn of_tokio_postgres(_tx: &tokio_postgres::Transaction<'_>) -> Done { // refused: borrowed_transaction
     Ok(())
 }
 
@@ -30,18 +30,33 @@ async fn can_commit(_db: &PgPool, _conn: &mut PgConnection, _tx: PgTransaction<'
 }
 
 #[distributed_lock(key = "stock")]
-async fn fallible(_form: Result<Multipart, MultipartRejection>) -> Done { // warns: upload_under_lock
+async fn fallible(_form: Result<Multipart, MultipartRejection>) -> Done { // refused: upload_under_lock
+    Ok(())
+}
+
+#[distributed_lock(key = "stock")]
+async fn streamed(_body: Body) -> Done { // refused: upload_under_lock
+    Ok(())
+}
+
+#[distributed_lock(key = "stock")]
+async fn received(_body: Bytes, _json: axum::Json<Body>, _call: Request<Bytes>) -> Done {
+    Ok(())
+}
+
+#[distributed_lock(key = "stock")]
+fn body_that_is_not_awaited(_body: Body) -> Done {
     Ok(())
 }
 
 /// The wrong example of `guarantees.md`.
 #[distributed_lock(key = "stock:lock:<sku_id>")]
-async fn sell_in(tx: &mut PgConnection, sku_id: i64) -> Result<bool, LockError> { // warns: borrowed_transaction
+async fn sell_in(tx: &mut PgConnection, sku_id: i64) -> Result<bool, LockError> { // refused: borrowed_transaction
     Ok(sqlx::query("SELECT 1").execute(tx).await.is_ok())
 }
 
 #[distributed_lock(key = "stock")]
-fn synchronous(_tx: &PgTransaction<'_>) -> Done { // warns: borrowed_transaction
+fn synchronous(_tx: &PgTransaction<'_>) -> Done { // refused: borrowed_transaction
     Ok(())
 }
 
@@ -50,8 +65,9 @@ trait Shop {
     #[distributed_lock(key = "stock")]
     async fn sell(
         &self,
-        _tx: &mut PgTransaction<'_>, // warns: borrowed_transaction
+        _tx: &mut PgTransaction<'_>, // refused: borrowed_transaction
         #[allow(deprecated)] _allowed: &mut PgTransaction<'_>,
+        _body: Body, // refused: upload_under_lock
     ) -> Done {
         Ok(())
     }
@@ -59,7 +75,7 @@ trait Shop {
 
 #[distributed_lock(key = "avatar:<id>")]
 #[axum::debug_handler]
-async fn upload(Path(id): Path<u64>, mut form: Multipart) -> Result<Bytes> { // warns: upload_under_lock
+async fn upload(Path(id): Path<u64>, mut form: Multipart) -> Result<Bytes> { // refused: upload_under_lock
     Ok(form.next_field().await?.unwrap().bytes().await?)
 }
 
@@ -78,9 +94,9 @@ async fn form() -> Multipart {
     Multipart::from_request(request.body(Body::from(body)).unwrap(), &()).await.unwrap()
 }
 
-lock_template!(STOCK = "stock:{sku_id}"); // warns: braces_in_key
+lock_template!(STOCK = "stock:{sku_id}"); // refused: braces_in_key
 
-#[distributed_lock(key = "stock:{sku_idd}", guard = held)] // warns: braces_in_key
+#[distributed_lock(key = "stock:{sku_idd}", guard = held)] // refused: braces_in_key
 async fn misspelt() -> Result<String, LockError> {
     Ok(held.key().to_owned())
 }
@@ -95,7 +111,7 @@ async fn under_both(sku_id: u64) -> Done {
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
     let locks = LockClient::in_memory();
-    let old = lock_key!("stock:{sku_id}"); // warns: braces_in_key
+    let old = lock_key!("stock:{sku_id}"); // refused: braces_in_key
     assert_eq!([old.as_str(), STOCK.key().as_str()], ["stock:{sku_id}"; 2]);
     assert_eq!(locks.scope_default(misspelt()).await.unwrap(), "stock:{sku_idd}");
     assert_eq!(locks.scope_default(upload(Path(7), form().await)).await.unwrap(), "image");

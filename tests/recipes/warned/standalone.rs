@@ -8,6 +8,7 @@ use distlock::{LockError, LockKey, distributed_lock, lock_key, lock_template};
 pub struct Transaction<'c>(pub &'c ());
 pub struct DatabaseTransaction;
 pub struct Multipart;
+pub struct Body;
 
 pub mod payment {
     pub struct Transaction<Currency = ()>(pub Currency);
@@ -16,27 +17,27 @@ pub mod payment {
 type Done = Result<(), LockError>;
 
 #[distributed_lock(key = "stock")]
-pub async fn borrowed(_tx: &mut Transaction<'_>) -> Done { // warns: borrowed_transaction
+pub async fn borrowed(_tx: &mut Transaction<'_>) -> Done { // refused: borrowed_transaction
     Ok(())
 }
 
 #[distributed_lock(key = "stock")]
-pub async fn optional(_tx: Option<&Transaction<'_>>) -> Done { // warns: borrowed_transaction
+pub async fn optional(_tx: Option<&Transaction<'_>>) -> Done { // refused: borrowed_transaction
     Ok(())
 }
 
 #[distributed_lock(key = "stock")]
-pub async fn as_in_sea_orm(_tx: &DatabaseTransaction) -> Done { // warns: borrowed_transaction
+pub async fn as_in_sea_orm(_tx: &DatabaseTransaction) -> Done { // refused: borrowed_transaction
     Ok(())
 }
 
 #[distributed_lock(key = "stock", max_holders = 1)]
-pub async fn one_holder(_tx: &mut Transaction<'_>) -> Done { // warns: borrowed_transaction
+pub async fn one_holder(_tx: &mut Transaction<'_>) -> Done { // refused: borrowed_transaction
     Ok(())
 }
 
 #[distributed_lock(key = "stock", shared = true)]
-pub async fn read_lock(_tx: &mut Transaction<'_>) -> Done { // warns: borrowed_transaction
+pub async fn read_lock(_tx: &mut Transaction<'_>) -> Done { // refused: borrowed_transaction
     Ok(())
 }
 
@@ -51,7 +52,7 @@ pub async fn payments(_a: &payment::Transaction, _b: &payment::Transaction<u8>) 
 }
 
 #[distributed_lock(key = "stock")]
-pub async fn denied(#[deny(deprecated)] _tx: &mut Transaction<'_>) -> Done { // warns: borrowed_transaction
+pub async fn denied(#[deny(deprecated)] _tx: &mut Transaction<'_>) -> Done { // refused: borrowed_transaction
     Ok(())
 }
 
@@ -67,7 +68,7 @@ pub async fn allowed_on_the_function(_tx: &mut Transaction<'_>) -> Done {
 }
 
 #[distributed_lock(key = "stock")]
-pub async fn other_lint_allowed(#[allow(unused)] _tx: &mut Transaction<'_>) -> Done { // warns: borrowed_transaction
+pub async fn other_lint_allowed(#[allow(unused)] _tx: &mut Transaction<'_>) -> Done { // refused: borrowed_transaction
     Ok(())
 }
 
@@ -80,13 +81,13 @@ pub async fn left_out(#[cfg(any())] _tx: &mut Transaction<'_>) -> Done {
 pub async fn with_conditions(
     #[cfg_attr(not(any()), cfg(any()))] _left_out: &mut Transaction<'_>,
     #[cfg_attr(not(any()), allow(deprecated))] _allowed: &mut Transaction<'_>,
-    #[cfg_attr(any(), allow(deprecated))] _tx: &mut Transaction<'_>, // warns: borrowed_transaction
+    #[cfg_attr(any(), allow(deprecated))] _tx: &mut Transaction<'_>, // refused: borrowed_transaction
 ) -> Done {
     Ok(())
 }
 
 #[distributed_lock(key = "stock")]
-pub async fn upload(_form: Multipart) -> Done { // warns: upload_under_lock
+pub async fn upload(_form: Multipart) -> Done { // refused: upload_under_lock
     Ok(())
 }
 
@@ -101,26 +102,37 @@ pub async fn unreadable_upload(_mail: &Multipart) -> Done {
 }
 
 #[distributed_lock(key = "stock")]
+pub async fn streamed(_body: Body) -> Done { // refused: upload_under_lock
+    Ok(())
+}
+
+#[distributed_lock(key = "stock")]
+pub async fn other_bodies(#[allow(deprecated)] _of_mail: Body, _unreadable: &Body) -> Done {
+    Ok(())
+}
+
+#[distributed_lock(key = "stock")]
 pub fn returned_future(
-    _form: Multipart, // warns: upload_under_lock
+    _form: Multipart, // refused: upload_under_lock
+    _body: Body, // refused: upload_under_lock
     #[expect(deprecated)] _expected: Multipart,
 ) -> impl Future<Output = Done> {
     async move { Ok(()) }
 }
 
-#[distributed_lock(key = "stock:{sku_idd}")] // warns: braces_in_key
+#[distributed_lock(key = "stock:{sku_idd}")] // refused: braces_in_key
 pub async fn misspelt(sku_id: u64) -> Result<u64, LockError> {
     Ok(sku_id)
 }
 
-#[distributed_lock(keys = ["user:<from>", "user:{too}"])] // warns: braces_in_key
+#[distributed_lock(keys = ["user:<from>", "user:{too}"])] // refused: braces_in_key
 pub async fn one_of_several(from: u64) -> Done {
     Ok(())
 }
 
 #[distributed_lock(keys = [
     #[cfg(any())] "left_out:{id}",
-    #[cfg(not(any()))] "user:{id}", // warns: braces_in_key
+    #[cfg(not(any()))] "user:{id}", // refused: braces_in_key
 ])]
 pub async fn conditional_keys() -> Done {
     Ok(())
@@ -133,7 +145,7 @@ pub async fn allowed_tag() -> Done {
 }
 
 lock_template! {
-    pub STOCK = "stock:{sku_id as u64}"; // warns: braces_in_key
+    pub STOCK = "stock:{sku_id as u64}"; // refused: braces_in_key
     #[expect(deprecated)]
     pub NIGHTLY = "nightly:{shop}";
     #[cfg(any())]
@@ -141,14 +153,14 @@ lock_template! {
     #[cfg_attr(not(any()), expect(deprecated))]
     pub ALLOWED = "allowed:{shop}";
     #[cfg_attr(any(), allow(deprecated))]
-    pub NOT_ALLOWED = "not_allowed:{shop}"; // warns: braces_in_key
+    pub NOT_ALLOWED = "not_allowed:{shop}"; // refused: braces_in_key
     #[deprecated]
-    pub OLD = "old:{shop}"; // warns: braces_in_key
+    pub OLD = "old:{shop}"; // refused: braces_in_key
 }
 
 pub fn keys(sku_id: u64) -> [LockKey; 5] {
     [
-        lock_key!("stock:{sku_id}"), // warns: braces_in_key
+        lock_key!("stock:{sku_id}"), // refused: braces_in_key
         lock_key!("stock:{shop}:<sku_id>"),
         lock_key!("{shop}:nightly"),
         lock_key!("stock:{7}"),
