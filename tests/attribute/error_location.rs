@@ -34,11 +34,17 @@ async fn refusal_and_interruption_point_at_the_attribute() {
     async fn interrupted() -> Result<(), Located> {
         pending().await
     }
+    const MISTAKEN: u32 = line!() + 1;
+    #[distributed_lock(key = "k", fallback = Ok(()))]
+    fn mistaken() -> Result<(), Located> {
+        Ok(())
+    }
 
     for (outcome, expected) in [
         (refused().await, REFUSED),
         (synchronous(""), SYNCHRONOUS),
         (with_default(async |_| interrupted().await).await, INTERRUPTED),
+        (mistaken(), MISTAKEN),
     ] {
         let Located(file, line) = outcome.unwrap_err();
         assert_eq!((file, line), (file!(), expected));

@@ -6,6 +6,7 @@
 //! | `every_option` | many options together, in any order |
 //! | `option_values` | options with a choice, in each of their values; what wins over what |
 //! | `if_busy` | the value for a busy lock |
+//! | `fallback` | which errors the fallback's value replaces |
 //! | `error_location` | the location that an error type records |
 //! | `parameters` | patterns, placeholders into them, and when arguments are dropped |
 //! | `shapes` | receivers, generics, borrows, every way out of a function |
@@ -36,6 +37,7 @@ mod conflicts;
 mod coverage;
 mod error_location;
 mod every_option;
+mod fallback;
 mod if_busy;
 mod jobs;
 mod max_hold;

@@ -8,7 +8,7 @@ use std::fmt::Debug;
 use async_trait::async_trait;
 use distlock::{LockError, distributed_lock};
 
-use crate::with_default;
+use crate::{client_without_server, with_default};
 
 /// Asserts that `$body` returns `$expected` without the attribute, and with it in each shape.
 macro_rules! assert_returns {
@@ -166,7 +166,7 @@ async fn fallback_still_sees_a_leading_item() {
     }
     declare!(100 + 5);
 
-    assert_eq!(call("tea".into()).await.unwrap(), 108);
+    assert_eq!(client_without_server().scope_default(call("tea".into())).await.unwrap(), 108);
 }
 
 #[tokio::test]

@@ -27,10 +27,10 @@ fn assert_logged(words: &[&str]) {
 }
 
 #[tokio::test]
-async fn missing_client_is_an_error_behind_every_form_of_fallback() {
-    #[distributed_lock(key = "owned:<org>", fallback = Ok(org))]
-    async fn owned(org: String) -> Result<String, LockError> {
-        Ok(String::new())
+async fn missing_client_is_logged_if_a_fallback_replaces_the_error() {
+    #[distributed_lock(key = "owned:<org>", fallback = org, on_lost = "signal")]
+    async fn owned(org: String) -> String {
+        String::new()
     }
     #[distributed_lock(keys = ["a", "b"], name = "pair", fallback_with = |_| false)]
     async fn pair() -> bool {
@@ -45,10 +45,10 @@ async fn missing_client_is_an_error_behind_every_form_of_fallback() {
     }
     drop(warnings());
 
-    assert!(!mail("acme").await.unwrap());
-    assert_logged(&["ERROR", "distlock.lock=mail:<org>", "install_default()"]);
-    assert_eq!(owned("acme".to_owned()).await.unwrap(), "acme");
-    assert_logged(&["ERROR", "distlock.lock=owned:<org>"]);
+    mail("acme").await.unwrap_err();
+    assert_eq!(about(""), [""; 0]);
+    assert_eq!(owned("acme".to_owned()).await, "acme");
+    assert_logged(&["ERROR", "distlock.lock=owned:<org>", "install_default()"]);
     assert!(!pair().await);
     assert_logged(&["ERROR", "distlock.lock=pair"]);
     assert!(!plain());
@@ -61,7 +61,7 @@ async fn bad_input_and_a_shutdown_are_warnings_and_other_mistakes_are_errors() {
     async fn never_valid() -> Result<bool, LockError> {
         Ok(true)
     }
-    #[distributed_lock(key = "short", lease = Duration::ZERO, fallback = Ok(false))]
+    #[distributed_lock(key = "short", lease = Duration::ZERO, fallback_with = |_| Ok(false))]
     async fn short() -> Result<bool, LockError> {
         Ok(true)
     }
@@ -123,6 +123,10 @@ async fn busy_lock_an_outage_a_stopped_locked_function_and_a_returned_error_add_
 
 #[tokio::test]
 async fn flood_of_bad_input_is_counted_and_hides_no_mistake() {
+    #[distributed_lock(key = "mail:<org>", fallback_with = |_| Ok(false))]
+    async fn mail(org: &str) -> Result<bool, LockError> {
+        Ok(true)
+    }
     if testkit::ran_in_own_process() {
         return;
     }
