@@ -9,7 +9,7 @@
 //! and `owners` stamps from each kind of call. `two_primaries` has the recipes that `table` lacks.
 //! `traps` has the mistakes that the manual warns of, and `mishaps` has panics, hangs and pauses.
 //! `pasted` compiles the recipes as a user's crate would, and `warnings` does so with the likely
-//! mistakes in `warned/`.
+//! mistakes in `warned/`. `shortest` sells stock through one attribute or one layer, with no opt-in.
 
 mod backlog;
 mod behind_nginx;
@@ -30,6 +30,7 @@ mod redis_data;
 mod redisson_page;
 mod reruns;
 mod shop;
+mod shortest;
 mod shutdown_page;
 mod statements;
 mod table;
