@@ -102,6 +102,8 @@ async fn nested_max_hold_limits_each_step_and_not_their_sum() {
     let error = locks.scope_default(report(&[LIMIT / 2, LIMIT * 2])).await.unwrap_err();
 
     assert_eq!(error.kind(), LockErrorKind::HoldLimit, "{error}");
+    assert!(locks.holder(key()).await.unwrap().is_some(), "the step's write may be in flight");
+    sleep(Duration::from_secs(10)).await;
     assert_eq!(locks.holder(key()).await.unwrap(), None);
 }
 

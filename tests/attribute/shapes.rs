@@ -238,13 +238,15 @@ async fn never() -> ! {
     panic!("on purpose")
 }
 
-#[tokio::test]
-async fn a_function_that_never_returns_releases_when_it_panics() {
+#[tokio::test(start_paused = true)]
+async fn a_function_that_never_returns_frees_its_key_a_moment_after_it_panics() {
     with_default(async |client| {
         let default = client.clone();
         let diverges =
             tokio::spawn(async move { default.scope_default(async { never().await }).await });
         assert!(diverges.await.unwrap_err().is_panic());
+        assert!(held(&client, "shape:never").await);
+        tokio::time::sleep(std::time::Duration::from_secs(3)).await;
         assert!(!held(&client, "shape:never").await);
     })
     .await;
