@@ -96,7 +96,7 @@ mod hang_up {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn retry_during_a_payment_is_refused_only_with_finish_layer() {
+    async fn late_retry_during_a_payment_is_refused_only_with_finish_layer() {
         let bare = Router::new().route("/", post(with_provider::handler));
         let finishing = bare.clone().layer(FinishLayer::new());
         for (app, status, captures) in [(bare, 200, 2), (finishing, 423, 1)] {
@@ -104,7 +104,9 @@ mod hang_up {
             let request = || locks.scope_default(app.clone().oneshot(http::post("/")));
 
             timeout(Duration::from_secs(1), request()).await.unwrap_err();
-            sleep(Duration::from_secs(1)).await;
+            assert_eq!(request().await.unwrap().status(), 423);
+            // The key of a dropped function is free by now, but the provider has not answered.
+            sleep(Duration::from_secs(3)).await;
 
             assert_eq!(request().await.unwrap().status(), status);
             assert_eq!(CAPTURES.take(), captures);
