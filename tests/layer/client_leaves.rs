@@ -16,7 +16,6 @@ use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use testkit::http::{Connection, Version, fetch, serve};
 use testkit::{RedisServer, Store, eventually, unique_key};
-use tokio::time::Instant;
 use tokio_stream::StreamExt;
 
 use crate::kit::{Door, QUEUED, SOON, freed, grpc, holds, post};
@@ -30,44 +29,8 @@ fn slow(layer: LockLayer, door: &Door) -> Router {
     Router::new().route("/", on_post(handler).route_layer(layer))
 }
 
-/// A client repeatedly disconnects while its handler runs, and each time the lock is released. The
-/// times are printed; the goal of 200 ms is not asserted, since it depends on the machine.
-async fn client_leaves(version: Version) {
-    let (store, key) = (Store::redis(), unique_key("layer"));
-    let door = Door::closed();
-    let address = serve(slow(LockLayer::new(&store.client(), key.clone()), &door)).await;
-    let mut times = Vec::new();
-    for round in 1..=100 {
-        let mut connection = Connection::open(address, version).await;
-        let asked = tokio::spawn(async move { connection.send(post("/")).await.map(drop) });
-        door.wait_for_entry(round).await;
-        assert!(store.owner_of(&key).await.is_some());
-
-        asked.abort();
-        assert!(asked.await.is_err());
-
-        let begun = Instant::now();
-        freed(&store, &key).await;
-        times.push(begun.elapsed());
-    }
-    times.sort_unstable();
-    let (median, slowest) = (times[50], times[99]);
-    println!("{version:?}: free {median:.1?} after a client had left, {slowest:.1?} at the latest");
-    assert_eq!(door.finished(), 0);
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn client_that_leaves_over_http_1_frees_the_lock() {
-    client_leaves(Version::Http1).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn client_that_leaves_over_http_2_frees_the_lock() {
-    client_leaves(Version::Http2).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn stream_that_is_reset_on_a_living_connection_frees_the_lock() {
+async fn stream_that_is_reset_on_a_living_connection_frees_the_lock_when_its_handler_ends() {
     let (store, key) = (Store::redis(), unique_key("layer"));
     let door = Door::closed();
     let address = serve(slow(LockLayer::new(&store.client(), key.clone()), &door)).await;
@@ -78,7 +41,9 @@ async fn stream_that_is_reset_on_a_living_connection_frees_the_lock() {
         () = door.wait_for_entry(1) => {}
     }
 
+    door.let_in(1);
     freed(&store, &key).await;
+    assert_eq!(door.finished(), 1);
     door.let_in(1);
     let response = connection.send(post("/")).await.unwrap();
     assert_eq!(response.status(), StatusCode::OK);

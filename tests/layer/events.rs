@@ -11,7 +11,7 @@ use testkit::logged::ThreadLog;
 use testkit::{Data, RedisServer, eventually};
 use tracing::Level;
 
-use crate::kit::{SOON, ask, hold, post, with_header};
+use crate::kit::{SOON, ask, get, hold, post, with_header};
 use crate::own_answers::rejecting;
 
 /// Notes the level, the error and the message of each event of the library.
@@ -73,7 +73,7 @@ async fn work_of_a_fallback_without_its_lock_is_warned_of_once() {
     let at_work = Router::new().fallback(|| async { "done" }).layer(layer());
 
     for app in [&unknown, &missing] {
-        assert_eq!(ask(app, post("/x")).await.status, StatusCode::NOT_FOUND);
+        assert_eq!(ask(app, get("/x")).await.status, StatusCode::NOT_FOUND);
     }
     // axum shows no fallback to a `route_layer`.
     let is_locked = async |lock: Option<HeldLock>| lock.is_some().to_string();
@@ -83,29 +83,28 @@ async fn work_of_a_fallback_without_its_lock_is_warned_of_once() {
         (routes().route_layer(layer().lock_unmatched()), "false"),
         (routes().layer(layer().lock_unmatched()), "true"),
     ] {
-        assert_eq!(ask(&app, post("/x")).await.text(), locks);
+        assert_eq!(ask(&app, get("/x")).await.text(), locks);
     }
     assert_eq!(notes.warnings(), [""; 0]);
     for _ in 0..3 {
-        assert_eq!(ask(&at_work, post("/x")).await.text(), "done");
+        assert_eq!(ask(&at_work, get("/x")).await.text(), "done");
     }
     let [warning] = &notes.warnings()[..] else { panic!("one warning") };
     assert!(warning.contains("LockLayer::lock_unmatched()"), "{warning}");
 }
 
 #[tokio::test]
-async fn wrapped_router_in_fallback_service_runs_unlocked_and_the_warning_names_that_mount() {
+async fn request_that_is_kept_from_a_fallback_is_warned_of_once() {
     let notes = Notes(ThreadLog::listen());
-    let layer = LockLayer::new(&LockClient::in_memory(), "layer:account");
-    let is_locked = async |lock: Option<HeldLock>| lock.is_some().to_string();
-    let wrapped = tower::Layer::layer(&layer, Router::new().route("/credit", on_post(is_locked)));
+    let layer = LockLayer::new(&LockClient::in_memory(), "layer:<header:x-tenant>");
+    let app = Router::new().fallback(async || "done").layer(layer);
 
-    let answer = ask(&Router::new().fallback_service(wrapped), post("/credit")).await;
+    for _ in 0..3 {
+        assert_eq!(ask(&app, post("/credit")).await.status, StatusCode::NOT_FOUND);
+    }
 
-    assert_eq!(answer.text(), "false");
     let [warning] = &notes.warnings()[..] else { panic!("one warning") };
-    assert!(warning.contains("fallback_service"), "{warning}");
-    assert!(warning.contains("LockLayer::lock_unmatched()"), "{warning}");
+    assert!(warning.contains("route_layer"), "{warning}");
 }
 
 #[tokio::test]
@@ -144,9 +143,9 @@ async fn ambiguous_placeholder_keeps_its_key_and_is_warned_of_once() {
     let notes = Notes(ThreadLog::listen());
     let client = LockClient::in_memory();
     for (template, outer, inner, key, expected) in [
-        ("k:<path>", "/1", "/{*path}", "k:%2F1%2F2", Some("`<path>` takes the whole path")),
-        ("k:<method>", "/1", "/{method}", "k:POST", Some("`<method>` takes the HTTP method")),
-        ("k:<id as u64>", "/{id}", "/{id}", "k:2", Some("`<id>` takes the last")),
+        ("k:<path>", "/1", "/{*path}", "k:%2F1%2F2", Some("`<path>` locks the whole path")),
+        ("k:<method>", "/1", "/{method}", "k:POST", Some("`<method>` locks the HTTP method")),
+        ("k:<id as u64>", "/{id}", "/{id}", "k:2", Some("`<id>` locks every")),
         ("k:<id as u64>", "/{id}", "/{path}", "k:1", None),
         ("k:<path>", "/{id}", "/{id}", "k:%2F1%2F2", None),
     ] {
@@ -170,32 +169,6 @@ async fn ambiguous_placeholder_keeps_its_key_and_is_warned_of_once() {
                 (events, _) => panic!("{template} on {outer}{inner}: {events:?}"),
             }
         }
-    }
-}
-
-#[tokio::test]
-async fn braces_without_a_placeholder_keep_their_key_and_are_logged_when_the_layer_is_built() {
-    // `tracing` remembers for the whole process whether anybody wanted an event when it first occurred.
-    if testkit::ran_in_own_process() {
-        return;
-    }
-    let notes = Notes(ThreadLog::listen());
-    let client = LockClient::in_memory();
-    for (text, count) in [("k:{sku_id as u64}", 1), ("k:{*name}", 1), ("{shop}:k", 0), ("k:{7}", 0)]
-    {
-        let layer = LockLayer::new(&client, text);
-
-        let warnings = notes.warnings();
-        assert_eq!(warnings.len(), count, "{text}: {warnings:?}");
-        assert!(warnings.iter().all(|it| it.contains("<sku_id as u64>")), "{warnings:?}");
-
-        let kept = LockLayer::with_key(&client, move |_: &RequestHead<'_>| LockKey::literal(text));
-        for layer in [layer, kept] {
-            let handler = on_post(async |held: HeldLock| held.key().to_owned()).route_layer(layer);
-            let app = Router::new().route("/{sku_id}/{*name}", handler);
-            assert_eq!(ask(&app, post("/1/2")).await.text(), text);
-        }
-        assert_eq!(notes.warnings(), [""; 0]);
     }
 }
 
@@ -246,7 +219,7 @@ async fn layer_with_a_key_function_warns_if_the_unlocked_fallback_answers_201() 
     let layer = LockLayer::with_key(&LockClient::in_memory(), key);
     layer.check_path("/any/{path}").unwrap();
 
-    ask(&Router::new().fallback(async || StatusCode::CREATED).layer(layer), post("/x")).await;
+    ask(&Router::new().fallback(async || StatusCode::CREATED).layer(layer), get("/x")).await;
 
     let [warning] = &notes.warnings()[..] else { panic!("one warning") };
     assert!(warning.contains("LockLayer::lock_unmatched()"), "{warning}");

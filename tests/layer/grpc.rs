@@ -146,7 +146,7 @@ async fn deadline_of_the_call_is_the_answer_when_it_cuts_the_wait() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn call_that_is_dropped_frees_the_lock() {
+async fn call_that_is_dropped_frees_the_lock_when_its_method_ends() {
     let (store, prefix) = (Store::redis(), unique_key("layer"));
     let door = Door::closed();
     let lock = layer(&store.client(), &prefix);
@@ -158,8 +158,11 @@ async fn call_that_is_dropped_frees_the_lock() {
     assert!(store.owner_of(&key).await.is_some());
 
     asked.abort();
+    assert!(asked.await.is_err());
+    door.let_in(1);
 
     freed(&store, &key).await;
+    assert_eq!(door.finished(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

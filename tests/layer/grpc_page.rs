@@ -25,7 +25,11 @@ use crate::stock::{CountReply, CountRequest, DeductReply, DeductRequest, stock_s
 
 const COMMIT: Item = Item { sku_id: 0, commit: true };
 
-async fn call(address: SocketAddr, method: &str, request: Request<Item>) -> Result<Item> {
+pub(crate) async fn call(
+    address: SocketAddr,
+    method: &str,
+    request: Request<Item>,
+) -> Result<Item> {
     let mut client = Grpc::new(channel(address).await);
     client.ready().await.unwrap();
     let path = format!("/shop.Stock/{method}").parse().unwrap();

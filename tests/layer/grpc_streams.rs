@@ -110,7 +110,8 @@ async fn shutdown_ends_a_stream_with_unavailable() {
 #[tokio::test]
 async fn interrupted_stream_fails_the_upload_that_a_task_reads() {
     type Mount = fn(Router, LockLayer) -> Router;
-    let mounts: [Mount; 3] = [
+    let mounts: [Mount; 4] = [
+        |app, lock| app.layer(lock),
         |app, lock| app.layer(lock).layer(FinishLayer::new()),
         |app, lock| app.layer(FinishLayer::new()).layer(lock),
         |app, lock| app.layer(lock.buffered().buffer_when(|_| false)),

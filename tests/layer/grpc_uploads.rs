@@ -1,4 +1,4 @@
-//! Beneath `FinishLayer`, a method never takes a part of a client's stream for the whole.
+//! Beneath a `LockLayer` or `FinishLayer`, a method never takes a part of a client's stream for the whole.
 
 use std::net::SocketAddr;
 
@@ -58,6 +58,15 @@ async fn cancelled_upload_fails_in_a_server_of_tonic() {
     let (probe, seen) = Probe::upload();
 
     only_a_complete_upload_ends(serve_locked(Server::builder(), &lock(), probe), seen).await;
+}
+
+#[tokio::test]
+async fn cancelled_upload_fails_under_a_bare_lock_layer() {
+    let ((probe, seen), (address, incoming)) = (Probe::upload(), listen());
+    let router = Server::builder().add_service(lock().named_layer(StockServer::new(probe)));
+    tokio::spawn(router.serve_with_incoming(incoming));
+
+    only_a_complete_upload_ends(address, seen).await;
 }
 
 #[tokio::test]

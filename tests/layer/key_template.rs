@@ -39,7 +39,32 @@ fn convenience_constructor_panics_with_the_same_text() {
 }
 
 #[tokio::test]
-async fn padding_of_binary_metadata_is_part_of_the_key_unless_a_function_trims_it() {
+async fn braces_instead_of_a_placeholder_are_refused_unless_they_are_meant() {
+    distlock::lock_template! {
+        #[allow(deprecated)]
+        ALLOWED = "k:{shop}";
+    }
+    let client = LockClient::in_memory();
+    for text in ["k:{sku_id}", "k:{sku_id as u64}", "k:{*name}"] {
+        let error = LockLayer::try_new(&client, text).unwrap_err();
+        assert_eq!(error.kind(), LockErrorKind::Config);
+        assert!(error.to_string().contains("as in `<sku_id>`"), "{error}");
+    }
+    let kept = |_: &RequestHead<'_>| LockKey::literal("k:{shop}");
+    for (layer, key) in [
+        (LockLayer::new(&client, "{shop}:k"), "{shop}:k"),
+        (LockLayer::new(&client, "k:{7}"), "k:{7}"),
+        (LockLayer::new(&client, ALLOWED), "k:{shop}"),
+        (LockLayer::with_key(&client, kept), "k:{shop}"),
+    ] {
+        let handler = on_post(async |held: HeldLock| held.key().to_owned()).route_layer(layer);
+
+        assert_eq!(ask(&Router::new().route("/", handler), post("/")).await.text(), key);
+    }
+}
+
+#[tokio::test]
+async fn padding_of_binary_metadata_is_part_of_the_handler_s_key_unless_a_function_trims_it() {
     fn trimmed(request: &RequestHead<'_>) -> Result<LockKey, LockError> {
         let id = request.header("id-bin")?.trim_end_matches('=');
         Ok(lock_key!("layer:<id>"))

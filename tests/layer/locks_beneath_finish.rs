@@ -188,8 +188,8 @@ on_basic_stores! {
 
 #[tokio::test(start_paused = true)]
 async fn without_the_layer_a_locked_function_is_dropped_and_counted() {
-    // A guard cannot tell a drop half-way from its usual end, and the last way drops no handler.
-    for (way, counted) in WAYS.into_iter().zip([1, 1, 0, 1, 1, 0]) {
+    // A guard cannot tell a drop half-way from its usual end, and a `LockLayer` drops no handler.
+    for (way, counted) in WAYS.into_iter().zip([1, 1, 0, 0, 0, 0]) {
         let shop = Shop::new(&Store::memory());
         let app = shop.routes();
         let asked = tokio::spawn(async move { ask(&app, post(way)).await });
@@ -197,7 +197,7 @@ async fn without_the_layer_a_locked_function_is_dropped_and_counted() {
 
         leave(asked).await;
 
-        assert_eq!(shop.sale.inside(), usize::from(way == "/layer-and-finish"), "{way}");
+        assert_eq!(shop.sale.inside(), usize::from(way.starts_with("/layer")), "{way}");
         assert_eq!(shop.dropped_bodies(), counted, "{way}");
     }
 }

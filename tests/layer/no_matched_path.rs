@@ -15,7 +15,7 @@ use futures_util::future::join_all;
 use http::{Request, StatusCode};
 use tower::{Layer, Service, service_fn};
 
-use crate::kit::{Door, ask, grpc, post, with_header};
+use crate::kit::{Door, ask, get, grpc, post, with_header};
 
 /// A service that knows nothing of routes. Answers with the key that the request is locked by.
 fn plain(
@@ -96,7 +96,7 @@ async fn nested_service_without_the_parameter_does_not_run_and_says_how_to_mount
 }
 
 #[tokio::test]
-async fn unknown_path_goes_to_the_fallback_without_a_lock() {
+async fn get_of_an_unknown_path_goes_to_the_fallback_without_a_lock() {
     let client = LockClient::in_memory();
     let layer = || LockLayer::new(&client, "layer:<sku_id as u64>");
     let skus = || Router::new().route("/skus/{sku_id}", on_post(|| async {}));
@@ -107,7 +107,7 @@ async fn unknown_path_goes_to_the_fallback_without_a_lock() {
         Router::new().nest("/shop", skus()).fallback(missing).layer(layer()),
     ];
     for (number, app) in apps.iter().enumerate() {
-        let answer = ask(app, post("/shop/unknown")).await;
+        let answer = ask(app, get("/shop/unknown")).await;
         assert_eq!(
             (answer.status, answer.text()),
             (StatusCode::NOT_FOUND, "no such page"),
@@ -117,7 +117,7 @@ async fn unknown_path_goes_to_the_fallback_without_a_lock() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn wrapped_router_in_fallback_service_loses_no_update_with_lock_unmatched() {
+async fn wrapped_router_in_fallback_service_loses_no_update() {
     let balance_after_five_credits = async |layer: LockLayer| {
         let balance = Arc::new(AtomicU64::new(0));
         let account = Arc::clone(&balance);
@@ -133,7 +133,7 @@ async fn wrapped_router_in_fallback_service_loses_no_update_with_lock_unmatched(
     };
     let layer = LockLayer::new(&LockClient::in_memory(), "layer:<header:x-tenant>");
 
-    assert_eq!(balance_after_five_credits(layer.clone()).await, 1);
+    assert_eq!(balance_after_five_credits(layer.clone()).await, 5);
     assert_eq!(balance_after_five_credits(layer.lock_unmatched()).await, 5);
 }
 

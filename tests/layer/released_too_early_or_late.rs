@@ -267,7 +267,7 @@ on_basic_stores! {
 }
 
 on_basic_stores! {
-    async fn dropped_request_drops_the_handler_and_releases_promptly(store: Store) {
+    async fn dropped_request_releases_promptly_once_its_handler_has_finished(store: Store) {
         let key = unique_key("layer");
         for hold in [Hold::UntilResponse, Hold::UntilBodyEnd] {
             let door = Door::closed();
@@ -279,11 +279,12 @@ on_basic_stores! {
             door.wait_for_entry(1).await;
 
             asked.abort();
+            assert!(asked.await.is_err());
+            assert!(store.owner_of(&key).await.is_some());
+            door.let_in(1);
 
             freed(&store, &key).await;
-            door.let_in(1);
-            assert!(asked.await.is_err());
-            assert_eq!(door.finished(), 0);
+            assert_eq!(door.finished(), 1);
         }
     }
 }

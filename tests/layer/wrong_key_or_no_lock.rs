@@ -56,9 +56,10 @@ on_basic_stores! {
 async fn placeholder_of_another_tool_is_a_mistake_and_a_hash_tag_is_not() {
     let client = LockClient::in_memory();
     let layer = |key: &'static str| locked(LockLayer::new(&client, key));
-    for key in
-        ["stock:{sku_id}", "stock:{ sku_id }", "stock:$sku_id", "stock:#sku_id", "/skus/:sku_id"]
-    {
+    for key in ["stock:{sku_id}", "stock:{ sku_id }"] {
+        assert!(LockLayer::try_new(&client, key).is_err(), "{key}");
+    }
+    for key in ["<method>:{sku_id}", "stock:$sku_id", "stock:#sku_id", "/skus/:sku_id"] {
         let app = Router::new().route("/skus/{sku_id}", layer(key));
         let answer = ask(&app, post("/skus/7")).await;
         assert_eq!(answer.status, StatusCode::INTERNAL_SERVER_ERROR, "{key}");
@@ -170,7 +171,7 @@ fn mounted(place: &str, layer: LockLayer) -> Router {
 }
 
 #[tokio::test]
-async fn unmatched_path_sends_no_lock_command_wherever_the_layer_is_mounted() {
+async fn unmatched_path_sends_no_lock_command_unless_a_fallback_could_change_something() {
     let server = RedisServer::start();
     let client = LockClient::connect(&server.url()).await.unwrap();
     let log = CommandLog::start(&server);
@@ -181,8 +182,11 @@ async fn unmatched_path_sends_no_lock_command_wherever_the_layer_is_mounted() {
             let app = mounted(place, LockLayer::new(&client, template));
             for uri in ["/unknown", "/", "/skus", "/shop/unknown"] {
                 let mark = log.mark();
-                let answer = ask(&app, post(uri)).await;
-                assert_eq!(answer.status, StatusCode::NOT_FOUND, "{place}: {uri}");
+                assert_eq!(ask(&app, get(uri)).await.status, 404, "{place}: {uri}");
+                let covers_fallback = ["router", "inner router", "outer router"].contains(&place);
+                if !covers_fallback || template.contains("sku_id") {
+                    assert_eq!(ask(&app, post(uri)).await.status, 404, "{place}: {uri}");
+                }
                 assert_eq!(log.since(mark), [""; 0], "{place}: {uri}");
             }
             // And the layer does lock there.
@@ -279,13 +283,13 @@ async fn parameter_that_the_route_lacks_is_a_fault_of_the_service() {
 }
 
 #[tokio::test]
-async fn fallback_is_locked_if_the_layer_says_so() {
+async fn get_of_a_fallback_is_locked_if_the_layer_says_so() {
     let client = LockClient::in_memory();
     let layer = LockLayer::new(&client, "layer:<path>");
     let with = |layer| Router::new().fallback(key_of).layer(layer);
 
-    assert_eq!(ask(&with(layer.clone()), post("/x")).await.text(), "unlocked");
-    assert_eq!(ask(&with(layer.lock_unmatched()), post("/x")).await.text(), "layer:%2Fx");
+    assert_eq!(ask(&with(layer.clone()), get("/x")).await.text(), "unlocked");
+    assert_eq!(ask(&with(layer.lock_unmatched()), get("/x")).await.text(), "layer:%2Fx");
 }
 
 on_basic_stores! {

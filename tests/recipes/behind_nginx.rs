@@ -42,9 +42,10 @@ async fn refused_uploads_do_not_disable_the_readme_s_service() {
             .await;
     }
 
+    let too_long = "7".repeat(600);
     for size in [100_000, 1_000_000] {
         assert_eq!(join_all((0..10).map(|_| restock("7", size))).await, [409; 10]);
-        assert_eq!(join_all((0..10).map(|_| restock("seven", size))).await, [400; 10]);
+        assert_eq!(join_all((0..10).map(|_| restock(&too_long, size))).await, [400; 10]);
     }
 
     assert_eq!(restock("8", 100_000).await, 200);
@@ -100,7 +101,8 @@ async fn later_cut_reaches_the_http_client_with_the_printed_settings() {
 async fn refused_unbuffered_uploads_disable_the_site_except_with_the_printed_settings() {
     let locks = LockClient::in_memory();
     let _held = locks.lock(LockKey::literal("import")).acquire().await.unwrap();
-    let import = any(async || ()).layer(LockLayer::new(&locks, "import").wait(Duration::ZERO));
+    let lock = LockLayer::new(&locks, "import").wait(Duration::ZERO);
+    let import = any(async || ()).layer(lock.buffered().buffer_when(|_| false));
     let instances = two_instances(home().route("/uploads/import", import)).await;
     let is_up_after_an_upload = async |nginx: &Nginx| {
         let upload = post("/uploads/import").map(|_| Body::from(vec![b'x'; 2_000_000]));

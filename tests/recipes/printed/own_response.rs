@@ -12,5 +12,5 @@ async fn buy(Path(sku_id): Path<u64>) -> Result<String> {
 }
 
 fn lock(locks: &LockClient) -> LockLayer {
-    LockLayer::new(locks, "stock:lock:<sku_id as u64>").if_busy(|_| busy())
+    LockLayer::new(locks, "stock:lock:<sku_id>").if_busy(|_| busy())
 }

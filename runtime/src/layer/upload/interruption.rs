@@ -1,8 +1,7 @@
 //! Fails the upload of a gRPC call when the layer ends its response with trailers.
 //!
 //! Unlike a reset, trailers leave the upload open, and the client then closes it as if it were
-//! complete. A task that reads it would commit a part as the whole, without the lock. The bounds of
-//! a bare `LockLayer` do not let it wrap the body, so `buffered` and `FinishLayer` do that.
+//! complete. A task that reads it would commit a part as the whole, without the lock.
 
 use std::pin::Pin;
 use std::sync::Arc;

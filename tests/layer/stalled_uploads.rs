@@ -1,0 +1,268 @@
+//! Under a bare `LockLayer`, a stalled upload blocks nobody for long, and healthy transfers keep working.
+
+use std::io;
+use std::time::Duration;
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::Request;
+use axum::routing::post as on_post;
+use bytes::Bytes;
+use distlock::LockClient;
+use distlock::layer::{Hold, LockLayer};
+use futures_util::{FutureExt, StreamExt, stream};
+use http::StatusCode;
+use http_body::Frame;
+use http_body_util::BodyExt;
+use testkit::http::{Answer, Connection, Version, serve};
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep, timeout};
+use tower::{Layer, ServiceExt};
+
+use crate::kit::{LONG, ask, grpc, hold, holds, post, waiters};
+use crate::request_bodies::{of_size, upload};
+use crate::shop::proto::stock_server::StockServer;
+use crate::shop::{Probe, Seen};
+
+const SECOND: Duration = Duration::from_secs(1);
+const HOUR: Duration = Duration::from_secs(3600);
+const MIB: usize = 1 << 20;
+
+fn lock(locks: &LockClient) -> LockLayer {
+    LockLayer::new(locks, "upload")
+}
+
+/// Answers with the size of the body.
+async fn count(body: Body) -> Result<String, StatusCode> {
+    let (mut chunks, mut size) = (body.into_data_stream(), 0);
+    while let Some(chunk) = chunks.next().await {
+        size += chunk.map_err(|_| StatusCode::BAD_REQUEST)?.len();
+    }
+    Ok(size.to_string())
+}
+
+fn app(layer: LockLayer) -> Router {
+    Router::new().route("/", on_post(count).route_layer(layer))
+}
+
+/// A body of `first` bytes, and then of `number` chunks of `size` bytes, each after `pause`.
+fn sent(first: usize, number: usize, size: usize, pause: Duration) -> Body {
+    let later = stream::iter(0..number).then(move |_| sleep(pause).map(move |()| size));
+    let chunks = stream::iter([first]).chain(later);
+    Body::from_stream(chunks.map(|size| io::Result::Ok(Bytes::from(vec![0; size]))))
+}
+
+fn stalled_after(bytes: usize) -> Body {
+    sent(bytes, 1, 1, 24 * HOUR)
+}
+
+fn start(app: &Router, body: Body) -> JoinHandle<Answer> {
+    let app = app.clone();
+    tokio::spawn(async move { ask(&app, post("/").map(|_| body)).await })
+}
+
+fn over_http_2(mut request: Request, body: Body) -> Request {
+    *request.version_mut() = http::Version::HTTP_2;
+    request.map(|_| body)
+}
+
+#[tokio::test(start_paused = true)]
+async fn upload_that_stalls_keeps_nobody_waiting_and_gets_408() {
+    let app = app(lock(&LockClient::in_memory()).wait(Duration::ZERO));
+    for size in [3, 4 * MIB] {
+        let (stalled, begun) = (start(&app, stalled_after(size)), Instant::now());
+        sleep(SECOND).await;
+
+        assert_eq!(ask(&app, of_size("/", 5)).await.text(), "5");
+
+        assert_eq!(stalled.await.unwrap().status, 408);
+        assert_eq!(begun.elapsed().as_secs(), 30);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn content_type_of_grpc_does_not_let_an_upload_to_a_plain_route_take_the_lock() {
+    let locks = LockClient::in_memory();
+    let app = app(lock(&locks));
+    let mut stalled = Box::pin(ask(&app, over_http_2(grpc("/"), stalled_after(0))));
+
+    timeout(SECOND, &mut stalled).await.unwrap_err();
+
+    assert_eq!(holds(&locks), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn large_upload_that_stalls_or_drips_fails_after_about_10_seconds() {
+    let app = app(lock(&LockClient::in_memory()).wait(Duration::ZERO));
+    for body in [stalled_after(5 * MIB), sent(5 * MIB, 3600, 1, SECOND)] {
+        let begun = Instant::now();
+
+        assert_eq!(start(&app, body).await.unwrap().status, 400);
+
+        assert_eq!(begun.elapsed().as_secs(), 10);
+        assert_eq!(ask(&app, post("/")).await.status, 200);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_upload_arrives_whole() {
+    let app = app(lock(&LockClient::in_memory()));
+
+    let answer = start(&app, sent(0, 1024, 8 * 1024, SECOND)).await.unwrap();
+
+    assert_eq!(answer.text(), (8 * MIB).to_string());
+}
+
+#[tokio::test(start_paused = true)]
+async fn handler_that_reads_slowly_does_not_fail_its_upload() {
+    let slow = async |body: Body| {
+        sleep(HOUR).await;
+        count(body).await
+    };
+    let app = Router::new().route("/", on_post(slow).route_layer(lock(&LockClient::in_memory())));
+
+    let answer = start(&app, sent(5 * MIB, 1, MIB, SECOND)).await.unwrap();
+
+    assert_eq!(answer.text(), (6 * MIB).to_string());
+}
+
+#[tokio::test]
+async fn upload_of_100_mb_arrives_whole() {
+    let address = serve(app(lock(&LockClient::in_memory()))).await;
+    for version in [Version::Http1, Version::Http2] {
+        let chunks = stream::repeat(Bytes::from(vec![0; MIB])).take(100).map(io::Result::Ok);
+        let mut connection = Connection::open(address, version).await;
+
+        let response = connection.send(post("/").map(|_| Body::from_stream(chunks))).await.unwrap();
+
+        assert_eq!(Answer::read(response).await.unwrap().text(), (100 * MIB).to_string());
+    }
+}
+
+#[tokio::test]
+async fn handler_sees_the_length_and_the_trailers_of_its_body() {
+    let length = async |body: Body| format!("{:?}", http_body::Body::size_hint(&body).exact());
+    let trailers = async |body: Body| body.collect().await.unwrap().trailers().unwrap().clone();
+    let app = Router::new().route("/length", on_post(length)).route("/trailers", on_post(trailers));
+    let app = app.route_layer(lock(&LockClient::in_memory()));
+
+    for size in [5, 5 * MIB] {
+        assert_eq!(ask(&app, of_size("/length", size)).await.text(), format!("Some({size})"));
+    }
+    let (request, frames) = upload(post("/trailers"));
+    let sum = [(http::HeaderName::from_static("x-sum"), 7.into())];
+    frames.send(Ok(Frame::trailers(sum.into_iter().collect()))).unwrap();
+    drop(frames);
+    assert_eq!(ask(&app, request).await.header("x-sum"), Some("7"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiting_uploads_keep_at_most_64_mib_and_all_arrive_whole() {
+    // The bound is shared by the whole process.
+    if testkit::ran_in_own_process() {
+        return;
+    }
+    let locks = LockClient::in_memory();
+    let app = app(lock(&locks).wait(HOUR));
+    // The second round shows that the first has returned its memory.
+    for _ in 0..2 {
+        let (held, (reads, read)) = (hold(&locks, "upload").await, std::sync::mpsc::channel());
+        let uploads = Vec::from_iter((0..40).map(|_| {
+            let reads = reads.clone();
+            let chunks = stream::repeat(Bytes::from_static(&[0; 1 << 14])).take(4 * MIB >> 14);
+            let chunks = chunks.inspect(move |chunk| reads.send(chunk.len()).unwrap());
+            start(&app, Body::from_stream(chunks.map(io::Result::Ok)))
+        }));
+        waiters(&locks, 40).await;
+
+        // Each request may also keep 64 KiB and one chunk.
+        let kept: usize = read.try_iter().sum();
+        assert!((60 * MIB..=64 * MIB + 40 * (80 << 10)).contains(&kept), "{kept}");
+        let small = start(&app, stalled_after(1000));
+        held.release().await.unwrap();
+        for upload in uploads {
+            assert_eq!(upload.await.unwrap().text(), (4 * MIB).to_string());
+        }
+        assert_eq!(small.await.unwrap().status, 408, "a small body is still read ahead");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn grpc_stream_may_pause_before_and_between_its_messages() {
+    let (probe, mut seen) = Probe::upload();
+    let service = lock(&LockClient::in_memory()).layer(StockServer::new(probe));
+
+    ask(&service, over_http_2(grpc("/shop.Stock/Import"), sent(0, 2, 5, HOUR))).await;
+
+    for expected in [Seen::Row, Seen::Row, Seen::End] {
+        assert_eq!(seen.recv().await, Some(expected));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn grpc_stream_of_a_service_without_a_package_may_pause() {
+    let lock = lock(&LockClient::in_memory());
+    let app = Router::new().route("/Stock/Import", on_post(count)).layer(lock);
+
+    let answer = ask(&app, over_http_2(grpc("/Stock/Import"), sent(0, 2, 5, HOUR))).await;
+
+    assert_eq!(answer.text(), "10");
+}
+
+#[tokio::test(start_paused = true)]
+async fn grpc_call_that_stalls_inside_its_first_message_fails_after_10_seconds() {
+    let service = lock(&LockClient::in_memory()).layer(StockServer::new(Probe::Echo));
+    let begun = Instant::now();
+
+    let answer = ask(&service, over_http_2(grpc("/shop.Stock/Sell"), stalled_after(3))).await;
+
+    assert_eq!(begun.elapsed().as_secs(), 10);
+    assert!(answer.header("grpc-message").unwrap().contains("slowly"), "{answer:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn duplex_stream_over_http_2_is_answered_while_it_sends_and_may_pause() {
+    let layer = lock(&LockClient::in_memory()).hold(Hold::UntilBodyEnd);
+    let app = Router::new().route("/", on_post(async |body: Body| body).route_layer(layer));
+    let request = over_http_2(post("/"), sent(1, 2, 1, HOUR));
+
+    let response = timeout(SECOND, app.oneshot(request)).await.unwrap().unwrap();
+
+    assert_eq!(response.into_body().collect().await.unwrap().to_bytes().len(), 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn download_at_32_kib_per_second_keeps_its_lock_to_its_end() {
+    let locks = LockClient::in_memory();
+    let download = async || sent(0, 300, 32 * 1024, Duration::ZERO);
+    let layer = lock(&locks).hold(Hold::UntilBodyEnd);
+    let app = Router::new().route("/", on_post(download).route_layer(layer));
+    let mut chunks = app.oneshot(of_size("/", 5)).await.unwrap().into_body().into_data_stream();
+
+    let mut size = 0;
+    while let Some(chunk) = chunks.next().await {
+        size += chunk.unwrap().len();
+        assert_eq!(holds(&locks), 1);
+        sleep(SECOND).await;
+    }
+
+    assert_eq!(size, 300 * 32 * 1024);
+}
+
+#[tokio::test(start_paused = true)]
+async fn upload_that_is_exempted_may_pause() {
+    let layer = lock(&LockClient::in_memory()).buffered().buffer_when(|_| false);
+    let app = Router::new().route("/", on_post(count).route_layer(layer));
+
+    assert_eq!(start(&app, sent(1, 2, 1, LONG)).await.unwrap().text(), "3");
+}
+
+#[test]
+fn upload_outside_a_runtime_is_refused_without_a_panic() {
+    let app = app(lock(&LockClient::in_memory()));
+    let mut answer = Box::pin(ask(&app, upload(post("/")).0));
+
+    let answer = (0..10).find_map(|_| (&mut answer).now_or_never());
+
+    assert_eq!(answer.unwrap().status, 500);
+}
