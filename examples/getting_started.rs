@@ -24,11 +24,11 @@ async fn write_report(id: u64) -> Result<String, LockError> {
 
 fn app(locks: &LockClient) -> Router {
     // The same lock on a route. Here a request does not wait.
-    let lock = LockLayer::new(locks, "report:<id as u64>").wait(Duration::ZERO);
+    let lock = LockLayer::new(locks, "report:<id>").wait(Duration::ZERO);
     Router::new()
         .route("/reports/{id}", post(|Path(id)| write_report(id)))
         .route("/reports/{id}", delete(async || "deleted\n").route_layer(lock))
-        .layer(FinishLayer::new()) // A disconnect does not cancel a handler that has its lock.
+        .layer(FinishLayer::new()) // A disconnect does not cancel `write_report` once it has its lock.
 }
 
 #[tokio::main]

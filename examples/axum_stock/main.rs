@@ -12,7 +12,7 @@
 //! $ curl -X POST localhost:3000/skus/7/deduct
 //! sold: 99 left, under stock:lock:7
 //! $ curl -X POST localhost:3001/skus/007/deduct
-//! sold: 98 left, under stock:lock:7
+//! sold: 98 left, under stock:lock:007
 //! $ curl -X POST 'localhost:3000/skus/7/deduct?work_ms=9000' &
 //! $ curl -i -X POST localhost:3001/skus/7/deduct
 //! HTTP/1.1 423 Locked
@@ -44,7 +44,7 @@ use axum::http::header::{AUTHORIZATION, WWW_AUTHENTICATE};
 use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use distlock::layer::{FinishLayer, LockLayer};
+use distlock::layer::LockLayer;
 use distlock::page::LocksPage;
 use distlock::{HeldLock, LockClient, LockError, distributed_lock};
 use rusqlite::{Connection, OptionalExtension};
@@ -53,7 +53,7 @@ use tokio::signal;
 
 /// All routes of the shop.
 fn app(locks: &LockClient, shop: Shop) -> Router {
-    let lock = LockLayer::new(locks, "stock:lock:<sku_id as u64>")
+    let lock = LockLayer::new(locks, "stock:lock:<sku_id>")
         .wait(Duration::from_secs(2))
         .lease(Duration::from_secs(9))
         // About half a second of sales. Further buyers get 429 immediately, and do not pile up.
@@ -66,8 +66,6 @@ fn app(locks: &LockClient, shop: Shop) -> Router {
         .route("/skus/{sku_id}", get(count))
         // On the method, so that neither an unknown path nor a wrong method asks for the lock.
         .route("/skus/{sku_id}/deduct", post(deduct).route_layer(lock))
-        // Locked work runs to completion, even if the client hangs up.
-        .layer(FinishLayer::new())
         .with_state(shop)
 }
 

@@ -57,7 +57,7 @@ fn server(locks: &LockClient, shop: Shop) -> Router {
         .when(|request| request.uri().path().ends_with("/Count"))
         // A call takes the lock only after its message has arrived.
         .buffered();
-    // Locked work runs to completion, even if the client hangs up.
+    // The function with the attribute runs to completion, even if the client hangs up.
     let service = FinishLayer::new().named_layer(lock.named_layer(StockServer::new(shop)));
     Server::builder().add_service(service)
 }

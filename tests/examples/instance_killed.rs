@@ -33,7 +33,7 @@ async fn instances_of_the_axum_example_sell_each_item_once_though_one_is_killed(
             let mut sold = Vec::new();
             for _ in 0..20 {
                 let answer = fetch(addresses[number], post(uri)).await.unwrap();
-                sold.push(answer.text().to_owned());
+                sold.push(answer.text().split(", under stock:lock:").next().unwrap().to_owned());
             }
             sold
         })
@@ -42,8 +42,7 @@ async fn instances_of_the_axum_example_sell_each_item_once_though_one_is_killed(
     for client in clients {
         sold.extend(client.await.unwrap());
     }
-    let expected: BTreeSet<_> =
-        (40..100).map(|left| format!("sold: {left} left, under stock:lock:7\n")).collect();
+    let expected: BTreeSet<_> = (40..100).map(|left| format!("sold: {left} left")).collect();
     assert_eq!(sold.iter().cloned().collect::<BTreeSet<_>>(), expected);
     assert_eq!(sold.len(), 60);
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use axum::{Router, routing::post};
 use distlock::LockClient;
-use distlock::layer::{FinishLayer, LockLayer};
+use distlock::layer::LockLayer;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
@@ -62,9 +62,9 @@ async fn serve_finishes_a_running_request_and_releases_its_lock(store: Store) {
 
 /// One route under a try-lock, whose handler waits for `proceed`.
 fn app(locks: &LockClient, proceed: Arc<Notify>) -> Router {
-    let lock = LockLayer::new(locks, "stock:<sku_id as u64>").wait(Duration::ZERO);
+    let lock = LockLayer::new(locks, "stock:<sku_id>").wait(Duration::ZERO);
     let handler = move || proceed.notified_owned();
-    Router::new().route("/{sku_id}", post(handler).route_layer(lock)).layer(FinishLayer::new())
+    Router::new().route("/{sku_id}", post(handler).route_layer(lock))
 }
 
 async fn listen() -> (TcpListener, SocketAddr) {
