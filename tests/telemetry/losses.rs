@@ -57,9 +57,13 @@ async fn loss_under_a_function_that_runs_on_counts_once() {
     let (locks, store) = shop();
     let request = |key: &'static str| locks.lock(LockKey::literal(key)).on_lost(OnLost::Signal);
     let layer = LockLayer::new(&locks, "layer").on_lost(OnLost::Signal);
-    let route = ServiceBuilder::new().layer(layer).service(service_fn(async |_: Request<Body>| {
-        lose_and_work_on(&store, "layer").await;
-        Ok::<_, Infallible>(Response::new(Body::empty()))
+    let shared = store.clone();
+    let route = ServiceBuilder::new().layer(layer).service(service_fn(move |_: Request<Body>| {
+        let store = shared.clone();
+        async move {
+            lose_and_work_on(&store, "layer").await;
+            Ok::<_, Infallible>(Response::new(Body::empty()))
+        }
     }));
     let nested = async |_| request("nested").run(|_| lose_and_work_on(&store, "nested")).await;
     let several = locks.lock_all([lock_key!("kept"), lock_key!("several")]).on_lost(OnLost::Signal);
