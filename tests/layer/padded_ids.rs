@@ -130,3 +130,22 @@ async fn reading_that_exceeds_max_key_bytes_does_not_fail_the_request() {
 
     locks_each(&locks, &app, &post(&format!("/{simple}")).map(drop), &[&key]).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn hot_padded_id_passes_both_keys_among_local_waiters() {
+    let locks = LockClient::in_memory();
+    // A key that went back to the store would get a new owner.
+    let owners = async |held: HeldLock| {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+        ["k:007", "k:7"].map(|key| held.owner_of(LockKey::literal(key)).unwrap()).join(" ")
+    };
+    let layer = LockLayer::new(&locks, "k:<id>");
+    let app = Router::new().route("/{id}", on_post(owners).route_layer(layer));
+
+    let buyers = (0..5).map(|_| app.clone());
+    let buyers = buyers.map(|app| tokio::spawn(async move { ask(&app, post("/007")).await.body }));
+
+    let mut owners = Vec::from_iter(join_all(buyers).await.into_iter().map(Result::unwrap));
+    owners.dedup();
+    assert_eq!(owners.len(), 1, "{owners:?}");
+}
