@@ -250,7 +250,7 @@ impl Stock for Annotated {
 
 #[tokio::test]
 async fn shutdown_forbids_the_retry_of_an_annotated_method_only_if_it_has_begun() {
-    // Without a grace period the method is dropped. With one, its second lock is refused.
+    // Without a grace period the method is dropped. With one, it gets its second lock and ends.
     for grace in [Duration::ZERO, LONG] {
         let (locks, door) = (LockClient::in_memory(), Door::closed());
         let service = StockServer::new(Annotated { locks: locks.clone(), door: door.clone() });
@@ -258,10 +258,11 @@ async fn shutdown_forbids_the_retry_of_an_annotated_method_only_if_it_has_begun(
         let pushback = || {
             let mut client = client.clone();
             tokio::spawn(async move {
-                let status = client.deduct(deduct()).await.unwrap_err();
+                let Err(status) = client.deduct(deduct()).await else { return "done".to_owned() };
                 assert_eq!(status.code(), Code::Unavailable);
                 assert_eq!(reason(&status), "SHUT_DOWN");
-                status.metadata().get("grpc-retry-pushback-ms").cloned()
+                let pushback = status.metadata().get("grpc-retry-pushback-ms");
+                pushback.map_or("none", |it| it.to_str().unwrap()).to_owned()
             })
         };
         let begun = pushback();
@@ -271,10 +272,10 @@ async fn shutdown_forbids_the_retry_of_an_annotated_method_only_if_it_has_begun(
 
         let shutdown = tokio::spawn(async move { locks.shutdown(grace).await });
 
-        assert_eq!(waiting.await.unwrap(), None);
-        assert_eq!(pushback().await.unwrap(), None);
+        assert_eq!(waiting.await.unwrap(), "none");
+        assert_eq!(pushback().await.unwrap(), "none");
         door.let_in(usize::from(grace == LONG));
-        assert_eq!(begun.await.unwrap().expect("a pushback"), "-1");
+        assert_eq!(begun.await.unwrap(), if grace == LONG { "done" } else { "-1" });
         shutdown.await.unwrap().unwrap();
     }
 }

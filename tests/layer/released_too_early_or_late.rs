@@ -318,7 +318,9 @@ on_basic_stores! {
             let asked = tokio::spawn(async move { ask(&app, post("/")).await }).await;
 
             assert!(asked.unwrap_err().is_panic());
-            freed(&store, &key).await;
+            // The key stays for a moment, but not for its lease.
+            let is_free = async || store.owner_of(&key).await.is_none();
+            testkit::eventually("the key is free", SOON * 3 / 2, is_free).await;
         }
     }
 }
