@@ -223,6 +223,24 @@ async fn handler_that_runs_on_keeps_the_scoped_default_client() {
     assert_eq!(locks.stats().locks.iter().map(|lock| lock.acquired).sum::<u64>(), 2);
 }
 
+#[tokio::test(start_paused = true)]
+async fn shutdown_refuses_a_waiter_and_awaits_a_handler_that_runs_on() {
+    let (locks, door) = (LockClient::in_memory(), Door::closed());
+    let app = app(LockLayer::new(&locks, "stock").wait(LONG), &door);
+    hang_up(&app, post("/")).await;
+    let waiting = tokio::spawn(async move { ask(&app, post("/")).await });
+    waiters(&locks, 1).await;
+
+    let shutdown = tokio::spawn(async move { locks.shutdown(LONG).await });
+
+    let refusal = timeout(SECOND, waiting).await.unwrap().unwrap();
+    assert!(refusal.text().contains("urn:distlock:shut-down"), "{refusal:?}");
+    assert!(!shutdown.is_finished());
+    door.let_in(1);
+    shutdown.await.unwrap().unwrap();
+    assert_eq!((door.entered(), door.finished()), (1, 1));
+}
+
 /// Repeats a request that was answered with 503.
 #[derive(Clone)]
 struct Again;
