@@ -169,7 +169,7 @@ async fn waiting_uploads_keep_at_most_64_mib_and_all_arrive_whole() {
         let (held, (reads, read)) = (hold(&locks, "upload").await, std::sync::mpsc::channel());
         let uploads = Vec::from_iter((0..40).map(|_| {
             let reads = reads.clone();
-            let chunks = stream::repeat(Bytes::from_static(&[0; 1 << 14])).take(4 * MIB >> 14);
+            let chunks = stream::repeat(Bytes::from_static(&[0; 1 << 14])).take(256);
             let chunks = chunks.inspect(move |chunk| reads.send(chunk.len()).unwrap());
             start(&app, Body::from_stream(chunks.map(io::Result::Ok)))
         }));

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use distlock::settings::Release;
-use distlock::{LockClient, LockError, LockKey, distributed_lock, lock_template};
+use distlock::{LockClient, LockKey};
 use testkit::{Imitation, RedisServer, eventually, unique_key};
 
 use crate::log::{about, warnings};

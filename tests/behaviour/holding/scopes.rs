@@ -142,12 +142,12 @@ async fn cancelled_locked_function_is_dropped_in_the_scope_of_its_last_poll() {
     let guard = client.on("k").acquire().await.unwrap();
     timeout(ms(10), guard.scope(body())).await.unwrap_err();
     // Later nested calls wait for the statements of a scope that was dropped.
-    tokio::time::sleep(SETTLES).await;
+    sleep(SETTLES).await;
     let scope = guard.scope(async { LockScope::current() }).await.unwrap();
     timeout(ms(10), scope.instrument(body())).await.unwrap_err();
     let mut inner = Box::pin(client.on("other").run(|_| body()));
     timeout(ms(10), guard.scope(&mut inner)).await.unwrap_err();
-    tokio::time::sleep(SETTLES).await;
+    sleep(SETTLES).await;
     drop(inner);
 
     assert_eq!(entered.try_iter().collect::<Vec<_>>(), [true; 4]);
