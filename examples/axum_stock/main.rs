@@ -30,7 +30,7 @@
 //!
 //! If you kill the instance that holds the lock (`kill -9`), the other one sells once the lease
 //! expires. If you stop it with `kill` or Ctrl-C, it finishes its sales. A handler that is stuck
-//! is dropped after nine seconds, and its lock is released.
+//! is dropped after nine seconds, and its lock is free a moment later.
 
 use std::env;
 use std::error::Error;

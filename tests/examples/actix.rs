@@ -51,7 +51,9 @@ async fn busy_lock_and_dead_store_have_their_statuses_and_sigterm_frees_the_lock
     kill_process(Pid::from_child(&stuck.child), Signal::TERM).unwrap();
     eventually("it ends", SOON, async || stuck.child.try_wait().unwrap().is_some()).await;
     assert_eq!(stuck.child.wait().unwrap().code(), Some(1), "a sale was cut short");
-    assert!(!is_held());
+    // The key stays for two seconds. Without a release, two thirds of its lease would be left.
+    assert!(redis.run::<i64>(&["PTTL", "stock:lock:7"]) <= 3_000);
+    eventually("the key has expired", SOON, async || !is_held()).await;
 
     redis.kill();
     assert_eq!(fetch(other.address, get("/ready")).await.unwrap().status, 503);

@@ -86,6 +86,9 @@ impl Service {
         let has_ended = async || self.instance.child.try_wait().unwrap().is_some();
         eventually("the service ends", limit, has_ended).await;
         assert_eq!(self.instance.child.wait().unwrap().code(), Some(1), "sales were cut short");
-        assert_eq!(held().await, 0);
+        // The keys stay for two seconds. Without a release, two thirds of a lease would be left.
+        let longest = keys.iter().map(|key| self.redis.run::<i64>(&["PTTL", key])).max();
+        assert!(longest <= Some(3_000), "{longest:?}");
+        eventually("the keys have expired", limit, async || held().await == 0).await;
     }
 }

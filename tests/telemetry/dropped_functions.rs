@@ -58,6 +58,8 @@ async fn nested_locked_functions_that_are_dropped_together_count_once() {
     give_up(lock(&locks, "all").run(|_| lock(&locks, "all").run(|_| nested("all")))).await;
     let retries = async |_| {
         give_up(nested("inner")).await;
+        // The next nested call would spend its time waiting for the statements of the first.
+        sleep(2 * SECOND).await;
         give_up(nested("inner")).await;
     };
     lock(&locks, "inner").run(retries).await.unwrap();

@@ -1,14 +1,14 @@
-//! The warning about work that a shutdown leaves half done.
+//! A shutdown that cuts no work short logs no warning.
 
 use std::cell::Cell;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use distlock::tasks::{Closing, finish};
+use distlock::tasks::Closing;
 use distlock::{LockClient, LockError, LockErrorKind, LockKey, distributed_lock};
 use tokio::time::sleep;
 
-use crate::log::{about, warnings};
+use crate::log::warnings;
 
 const GRACE: Duration = Duration::from_secs(25);
 const SECOND: Duration = Duration::from_secs(1);
@@ -38,7 +38,7 @@ fn assert_refused<T: std::fmt::Debug>(outcome: Result<T, LockError>) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn call_that_is_refused_inside_a_locked_function_advises_finish() {
+async fn task_that_serve_does_not_wait_for_gets_its_second_lock() {
     if testkit::ran_in_own_process() {
         return;
     }
@@ -48,18 +48,12 @@ async fn call_that_is_refused_inside_a_locked_function_advises_finish() {
 
     serve(&locks).await;
 
-    assert_refused(message.await.unwrap());
-    let [warning] = &about("finish")[..] else { panic!("{:?}", warnings()) };
-    assert!(warning.contains("outer_key=charge") && warning.contains("ship"), "{warning}");
-
-    let locks = LockClient::in_memory();
-    let message = tokio::spawn(finish(charge_and_ship(locks.clone())));
-    serve(&locks).await;
-    message.await.unwrap().expect("the advice helps");
+    message.await.unwrap().unwrap();
+    assert_eq!(*warnings(), [""; 0]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_way_to_ask_for_a_lock_is_reported() {
+async fn begun_work_can_ask_for_a_lock_in_every_way() {
     if testkit::ran_in_own_process() {
         return;
     }
@@ -70,10 +64,10 @@ async fn every_way_to_ask_for_a_lock_is_reported() {
     let work = async {
         let asking = async {
             guard.stopping().await;
-            assert_refused(locks.lock(key("a")).try_acquire().await);
-            assert_refused(locks.lock_all([key("b"), key("c")]).acquire().await);
-            assert_refused(locks.attach(&detached).await);
-            assert_refused(locks.blocking().lock(key("e")).acquire());
+            assert!(locks.lock(key("a")).try_acquire().await.unwrap().is_some());
+            drop(locks.lock_all([key("b"), key("c")]).acquire().await.unwrap());
+            drop(locks.attach(&detached).await.unwrap());
+            drop(locks.blocking().lock(key("e")).acquire().unwrap());
         };
         guard.scope(asking).await.unwrap();
         guard.release().await.unwrap();
@@ -81,7 +75,7 @@ async fn every_way_to_ask_for_a_lock_is_reported() {
 
     tokio::join!(work, serve(&locks));
 
-    assert_eq!(about("outer_key=outer").len(), 4, "{:?}", warnings());
+    assert_eq!(*warnings(), [""; 0]);
 }
 
 #[tokio::test(start_paused = true)]
