@@ -148,8 +148,9 @@ async fn contend(
             while Instant::now() < end {
                 let key = fastrand::u64(..KEYS);
                 let work = Duration::from_micros(fastrand::u64(..2000));
-                let call =
-                    locks.lock(lock_key!("soak:hot:<key>")).run(|_| tokio::time::sleep(work));
+                // Each caller that gives up while it holds the key keeps it for a moment.
+                let lock = locks.lock(lock_key!("soak:hot:<key>")).wait(Duration::from_secs(120));
+                let call = lock.run(|_| tokio::time::sleep(work));
                 let patience = match fastrand::u32(..3) {
                     0 => Duration::from_secs(60),
                     1 => Duration::from_micros(fastrand::u64(..2000)),
