@@ -107,7 +107,7 @@ async fn return_type_without_room_for_the_error_gets_the_fallback() {
 
     assert_eq!(text().await, "fallback");
     assert_eq!([other_error(), generic(7)], [Err(7); 2]);
-    assert_eq!(opaque("fallback".into()).to_string(), "fallback");
+    assert_eq!(format!("<{}>", opaque("fallback".into())), "<fallback>");
     assert_eq!(opaque_error().unwrap_err().to_string(), "7");
 }
 

@@ -49,7 +49,8 @@ async fn quorum_opens_formats_1_to_3() {
             ([(); 3].map(|()| RedisServer::start()), Data::new(format, &[Claims]));
         // A quorum cannot replace an owner, so a claim keeps its first one.
         for held in &mut data.locks {
-            held.owners = held.former.take().map_or(held.owners.clone(), |first| vec![first]);
+            held.owners =
+                held.former.take().map_or_else(|| held.owners.clone(), |first| vec![first]);
         }
         for node in &nodes {
             write_to_redis(&data, "distlock:fence", "~1", |words| node.run(words));
