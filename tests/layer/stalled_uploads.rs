@@ -105,6 +105,15 @@ async fn large_upload_that_stalls_or_drips_fails_after_about_10_seconds() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn small_upload_on_a_very_slow_link_arrives_whole() {
+    let app = app(lock(&LockClient::in_memory()));
+
+    let answer = start(&app, sent(0, 200, 1024, SECOND)).await.unwrap();
+
+    assert_eq!(answer.text(), (200 * 1024).to_string());
+}
+
+#[tokio::test(start_paused = true)]
 async fn slow_upload_arrives_whole() {
     let app = app(lock(&LockClient::in_memory()));
 
