@@ -5,6 +5,7 @@ mod authentication;
 mod connecting;
 mod migrating;
 mod names;
+mod new_authority;
 #[cfg(all(feature = "mysql", feature = "postgres"))]
 mod providers;
 mod redis_client;

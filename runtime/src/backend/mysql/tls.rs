@@ -1,10 +1,13 @@
 //! Hands the client's certificates to the driver, which does the encrypting itself.
 
+use std::sync::Arc;
+
 use mysql_async::{ClientIdentity, Opts, OptsBuilder, SslOpts};
 use tokio_rustls::rustls::RootCertStore;
 use tokio_rustls::rustls::crypto::CryptoProvider;
 
 use super::url::TlsRequest;
+use crate::backend::toolkit::root_file::RootFile;
 use crate::backend::toolkit::tls::{
     AskClientCert, ClientPem, Pem, Tls, ask_client, certificates, private_key, provider,
     without_byte_order_marks,
@@ -16,6 +19,7 @@ pub(super) struct Encryption {
     /// Whether a server that offers no TLS is used without it.
     pub(super) is_optional: bool,
     settings: SslOpts,
+    root_file: Option<Arc<RootFile>>,
     ask_client: Option<AskClientCert>,
 }
 
@@ -36,7 +40,12 @@ impl Encryption {
             .with_disable_built_in_roots(true)
             .with_root_certs(roots.into_iter().map(Into::into).collect())
             .with_client_identity(pem.client.as_ref().map(identity));
-        Ok(Some(Self { is_optional, settings, ask_client: pem.ask_client }))
+        Ok(Some(Self {
+            is_optional,
+            settings,
+            root_file: pem.root_file,
+            ask_client: pem.ask_client,
+        }))
     }
 
     /// The options for one encrypted connection to `server`.
@@ -47,6 +56,11 @@ impl Encryption {
             let _ = CryptoProvider::clone(&*provider()?).install_default();
         }
         let mut settings = self.settings.clone();
+        if let Some(file) = &self.root_file {
+            let roots = file.roots().await;
+            settings =
+                settings.with_root_certs(roots.iter().map(|it| it.to_vec().into()).collect());
+        }
         if let Some(ask) = &self.ask_client {
             let client = ask_client(ask).await.map_err(StoreError::transient)?;
             // Transient, since the closure may have read a file that was being replaced.

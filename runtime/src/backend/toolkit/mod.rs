@@ -30,6 +30,8 @@ pub(super) mod lookup;
 pub(super) mod per_runtime;
 pub(super) mod race;
 pub(super) mod reporter;
+#[cfg(feature = "rustls")]
+pub(crate) mod root_file;
 #[cfg(any(feature = "etcd", feature = "zookeeper"))]
 pub(crate) mod servers;
 pub(crate) mod settings;

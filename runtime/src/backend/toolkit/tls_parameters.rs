@@ -12,6 +12,8 @@ use std::fs;
 use std::sync::Arc;
 
 #[cfg(feature = "rustls")]
+use super::root_file::RootFile;
+#[cfg(feature = "rustls")]
 use super::tls::{ClientPem, Pem};
 #[cfg(feature = "rustls")]
 use super::url::StoreUrl;
@@ -45,7 +47,7 @@ pub(crate) fn is_about_tls(name: &str) -> bool {
 pub(super) fn take_certificates(url: &mut StoreUrl, mut pem: Pem) -> Result<Pem, String> {
     let mut file = |parameter| url.take(parameter).map(|path| PemFile::at(parameter, path));
     if let Some(root) = file("tls_root_cert")? {
-        pem.root = Some(root.read()?);
+        pem = with_root(pem, &root)?;
     }
     match (file("tls_client_cert")?, file("tls_client_key")?) {
         (None, None) => Ok(pem),
@@ -69,7 +71,7 @@ impl CertificateFiles {
             if pem.root.is_some() {
                 return twice(root, "tls_root_cert");
             }
-            pem.root = Some(root.read()?);
+            pem = with_root(pem, root)?;
         }
         let Some((chain, key)) = self.client.clone() else { return Ok(pem) };
         if pem.client.is_some() || pem.ask_client.is_some() {
@@ -88,6 +90,16 @@ impl PemFile {
         let read = fs::read(&self.path).map(Into::into);
         read.map_err(|error| format!("cannot read {} in the URL: {error}", self.parameter))
     }
+}
+
+/// Reads the file of roots now, and again for each connection.
+#[cfg(feature = "rustls")]
+fn with_root(pem: Pem, file: &PemFile) -> Result<Pem, String> {
+    let root = file.read()?;
+    // If the program changes its directory, another file of this name must not be trusted.
+    let path = std::path::absolute(&file.path)
+        .map_err(|error| format!("cannot read {} in the URL: {error}", file.parameter))?;
+    Ok(Pem { root_file: Some(Arc::new(RootFile::new(path, &root))), root: Some(root), ..pem })
 }
 
 /// Reads the client's files now, and again for each connection: they are replaced before they expire.
