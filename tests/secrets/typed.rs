@@ -1,6 +1,6 @@
 //! Settings as people type and paste them.
 
-use distlock::LockClient;
+use distlock::{LockClient, LockErrorKind, LockKey};
 use testkit::ran_in_own_process;
 
 use crate::logged;
@@ -12,20 +12,41 @@ fn logged_for(url: &str) -> Vec<String> {
     logged::warnings()
 }
 
+/// Why no client can be built for `url`. The text must not show the password `PW`.
 #[track_caller]
-fn assert_odd_paths_are_logged(start: &str, odd: &[&str]) {
+fn refusal_of(url: &str) -> String {
+    let error = LockClient::builder().url(url).build().expect_err(url);
+    assert_eq!(error.kind(), LockErrorKind::Config, "{url}");
+    assert!(!format!("{error} {error:?}").contains("PW"), "{error}");
+    error.to_string()
+}
+
+#[track_caller]
+fn assert_odd_paths_are_refused(start: &str) {
     logged::listen();
-    for path in ["/locks ?connect_timeout=5", "/locks /", "/lo\u{200b}cks"].iter().chain(odd) {
-        let told = logged_for(&format!("{start}{path}"));
-        let is_told = |line: &str| line.starts_with("ERROR") && line.contains("stop all instances");
-        assert!(matches!(&told[..], [line] if is_told(line)), "{path:?}: {told:?}");
+    for (path, cause) in [
+        ("/locks\r/a", "invisible"),
+        ("/lo\u{200b}cks", "invisible"),
+        ("/\u{feff}locks", "invisible"),
+        ("/locks ?connect_timeout=5", "white space"),
+        ("/locks /", "white space"),
+        ("/\"locks\"", "quotes"),
+        ("/'locks'", "quotes"),
+        ("/${APP_ENV}/locks", "variable"),
+        ("/locks # live", "#"),
+    ] {
+        let error = refusal_of(&format!("{start}{path}"));
+        let is_explained = error.contains(cause) || error.contains("ZooKeeper forbids");
+        assert!(is_explained, "{path:?}: {error}");
     }
+    let error = refusal_of(&format!("{start}/$APP_ENV"));
+    assert!(error.contains("stop all instances") && error.contains("percent-encoded"), "{error}");
     for path in ["/locks \r\n", "/my%20locks", "/my locks", "/locks%20%23", "/a%E2%80%8B", "/锁"] {
         assert_eq!(logged_for(&format!("{start}{path}")), [""; 0], "{path:?}");
     }
 }
 
-mod odd_path_is_logged_as_an_error {
+mod path_with_leftovers_of_an_environment_file_is_refused {
     use super::*;
 
     #[tokio::test]
@@ -36,22 +57,19 @@ mod odd_path_is_logged_as_an_error {
         }
         let folder = testkit::server_folder();
         let start = format!("file://{}", folder.path().display());
-        assert_odd_paths_are_logged(&start, &[]);
+        assert_odd_paths_are_refused(&start);
 
-        // The locks stay where they were, which is also where the encoded path has them.
-        let [odd, encoded, clean] = ["a\u{200b}", "a%E2%80%8B", "a"]
-            .map(|name| LockClient::builder().url(format!("{start}/{name}")).build().unwrap());
-        let key = distlock::LockKey::literal("k");
-        let _guard = odd.lock(&key).acquire().await.unwrap();
-        assert!(encoded.lock(&key).try_acquire().await.unwrap().is_none());
-        assert!(clean.lock(&key).try_acquire().await.unwrap().is_some());
+        // Encoded, a path keeps its locks where they were.
+        let locks = LockClient::builder().url(format!("{start}/%24{{APP_ENV}}")).build().unwrap();
+        let _guard = locks.lock(LockKey::literal("k")).acquire().await.unwrap();
+        assert!(folder.path().join("${APP_ENV}").is_dir());
     }
 
     #[test]
     #[cfg_attr(not(feature = "etcd"), ignore = "needs --features etcd")]
     fn etcd() {
         if !ran_in_own_process() {
-            assert_odd_paths_are_logged("etcd://h", &[]);
+            assert_odd_paths_are_refused("etcd://app:PW@h");
         }
     }
 
@@ -59,22 +77,53 @@ mod odd_path_is_logged_as_an_error {
     #[cfg_attr(not(feature = "zookeeper"), ignore = "needs --features zookeeper")]
     fn zookeeper() {
         if !ran_in_own_process() {
-            assert_odd_paths_are_logged("zookeeper://h", &["/locks # live", "/locks ?session=5s"]);
+            assert_odd_paths_are_refused("zookeeper://app:PW@h");
+            assert!(refusal_of("zookeeper://h/locks # live").contains("a # comment"));
             assert_eq!(logged_for("zookeeper://h/locks#1"), [""; 0]);
         }
     }
 }
 
 #[test]
-fn namespace_with_a_character_of_no_width_is_logged_as_an_error() {
-    if ran_in_own_process() {
-        return;
+fn namespace_with_leftovers_of_an_environment_file_is_refused() {
+    let without_width = "\u{200c}\u{200d}\u{200e}\u{200f}\u{2060}\u{ad}\u{61c}".chars();
+    let without_width: Vec<_> = without_width.map(|sign| format!("sh{sign}op")).collect();
+    let typed = [
+        ("shop\r", "invisible"),
+        ("shop\r:eu", "invisible"),
+        ("\u{feff}shop", "invisible"),
+        ("sh\top", "invisible"),
+        (" shop", "white space"),
+        ("shop\u{a0}", "white space"),
+        ("\"shop\"", "quotes"),
+        ("'shop'", "quotes"),
+        ("shop-\"eu\"", "quotes"),
+        ("shop # live", "comment"),
+        ("shop #live", "comment"),
+        ("shop-${APP_ENV}", "variable"),
+        ("$APP_ENV", "variable"),
+        ("$(APP_ENV)", "variable"),
+    ];
+    for (namespace, cause) in without_width.iter().map(|it| (&**it, "invisible")).chain(typed) {
+        let error = LockClient::builder().url("memory:").namespace(namespace).build().unwrap_err();
+
+        assert_eq!(error.kind(), LockErrorKind::Config);
+        let said = error.to_string();
+        assert!(said.contains(cause) && said.contains("stop all instances"), "{said}");
     }
-    logged::listen();
-    for sign in "\u{200c}\u{200d}\u{200e}\u{200f}\u{2060}\u{ad}\u{61c}".chars() {
-        LockClient::builder().url("memory:").namespace(format!("sh{sign}op")).build().unwrap();
-        let told = logged::about(&format!("sh{}op", sign.escape_unicode()));
-        assert!(matches!(&told[..], [line] if line.starts_with("ERROR")), "{sign:?}: {told:?}");
+}
+
+#[tokio::test]
+async fn unusual_namespace_is_used_exactly_as_written() {
+    let persian = "کتاب\u{200c}ها";
+    for namespace in
+        ["shop%20", "shop #12", "my shop", "{shop}", "bob's", "c#", "US$", "दुकान", persian]
+    {
+        let locks = LockClient::builder().url("memory:").namespace(namespace).build().unwrap();
+
+        let guard = locks.lock(LockKey::literal("k")).acquire().await.unwrap();
+
+        assert_eq!(guard.key(), format!("{namespace}:k"));
     }
 }
 

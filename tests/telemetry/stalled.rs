@@ -117,7 +117,7 @@ async fn shutdown_waits_for_queued_events_and_dropped_ones_are_counted() {
     let flood = move || {
         if let Some(done) = done.lock().unwrap().take() {
             for _ in 0..MORE_THAN_FITS {
-                LockClient::builder().url("memory:").namespace(" odd").build().unwrap();
+                LockClient::builder().url("memory:?unknown=1").build().unwrap();
             }
             done.send(()).unwrap();
         }
@@ -134,7 +134,7 @@ async fn shutdown_waits_for_queued_events_and_dropped_ones_are_counted() {
     assert!(shutdown.as_mut().now_or_never().is_none());
     drain();
     shutdown.await.unwrap();
-    let dropped = MORE_THAN_FITS - written("the namespace has").len();
+    let dropped = MORE_THAN_FITS - written("parameters of the store's URL").len();
     let [summary] = written("log events were dropped").try_into().unwrap();
     assert!(summary.ends_with(&format!(" {dropped}")), "{summary}");
 }

@@ -215,23 +215,3 @@ async fn huge_key_is_cut_wherever_it_is_shown() {
         assert!(text.contains("éé") && text.len() < 20_000, "{} bytes", text.len());
     }
 }
-
-#[test]
-fn namespace_with_invisible_characters_is_kept_and_logged_as_an_error() {
-    if ran_in_own_process() {
-        return;
-    }
-    logged::listen();
-    let odd = ["shop\r", " shop", "shop\u{a0}", "\u{feff}shop", "sh\top"];
-    for namespace in odd.into_iter().chain(["shop", "my shop", "दुकान"]) {
-        let locks = LockClient::builder().url("memory:").namespace(namespace).build().unwrap();
-        let guard = locks.blocking().lock(literal("k")).acquire().unwrap();
-        assert_eq!(guard.key(), format!("{namespace}:k"));
-    }
-
-    let told = logged::about("ERROR");
-    assert_eq!(told.len(), odd.len(), "{told:?}");
-    for (line, namespace) in told.iter().zip(odd) {
-        assert!(line.contains(&format!("{namespace:?}")) && line.contains("stop all"), "{line}");
-    }
-}
