@@ -128,6 +128,20 @@ async fn unusual_namespace_is_used_exactly_as_written() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "full"), ignore = "needs every driver: --features full")]
+fn hosts_after_the_path_are_refused() {
+    for start in ["zookeeper://app:PW@", "etcd://app:PW@"] {
+        for hosts in ["a:2181/shop,b:2181/shop", "a/shop;b/shop", "a:2181/,b:2181/"] {
+            let error = refusal_of(&format!("{start}{hosts}"));
+            assert!(error.contains("list all hosts first"), "{error}");
+        }
+        for hosts in ["a:2181,b:2181/shop", "a:2181/shop%2Cb:2181/shop"] {
+            LockClient::builder().url(format!("{start}{hosts}")).build().unwrap();
+        }
+    }
+}
+
+#[test]
 fn what_precedes_the_scheme_is_named() {
     for (url, cause) in [
         ("\"redis://:PW@db\"", "begins with a quote"),
