@@ -41,7 +41,8 @@ fn settings_of_postgres_that_a_client_cannot_pin_are_reported() {
     );
     let url = url.replace("postgres@", "app@");
 
-    let said = examine(&format!("{url}?options=-c%20synchronous_commit%3Doff&pgbouncer=true"));
+    let parameters = "options=-c%20synchronous_commit%3Doff&pgbouncer=true";
+    let said = examine(&format!("{url}?{parameters}&target_session_attrs=any"));
 
     assert_says(
         &said,
@@ -68,7 +69,7 @@ fn advice_does_not_override_a_read_only_postgres() {
     let url = migrated(&server, "shop");
     query(&url, "ALTER DATABASE shop SET default_transaction_read_only = on");
 
-    let found = findings(&format!("{url}?target_session_attrs=read-write"));
+    let found = findings(&url);
 
     let refusal = found.iter().find(|(finding, _)| finding.contains("or a full disk"));
     let (refusal, _) = refusal.unwrap_or_else(|| panic!("no refusal in {found:#?}"));

@@ -91,7 +91,7 @@ async fn a_read_only_host_is_not_used_while_the_other_is_away() {
 
 /// One host name may lead to another server after a failover.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_only_host_is_refused_if_it_becomes_read_only_but_not_if_it_always_was() {
+async fn an_only_host_that_is_read_only_is_refused_unless_the_url_allows_it_from_the_start() {
     let server = PostgresServer::shared();
     let database = new_database(&server).await;
     let url = server.url(&database);
@@ -100,22 +100,41 @@ async fn an_only_host_is_refused_if_it_becomes_read_only_but_not_if_it_always_wa
         postgres_query(&server.url("postgres"), &set);
         end_sessions(&server, &database);
     };
-    let running = client(&url).await;
+    let lenient = format!("{url}?target_session_attrs=any");
+    let running = client(&lenient).await;
     assert!(running.on("before").try_acquire().await.unwrap().is_some());
 
     set("on");
     let strict = patient(format!("{url}?target_session_attrs=read-write")).build().unwrap();
-    for locks in [&running, &strict] {
+    for locks in [&running, &strict, &patient(&url).build().unwrap()] {
         eventually("the setting is named", LONG, async || {
             let error = locks.on("fenced").try_acquire().await.unwrap_err();
             error.to_string().contains(READ_ONLY)
         })
         .await;
     }
-    assert!(client(&url).await.on("always").try_acquire().await.unwrap().is_some());
+    assert!(client(&lenient).await.on("always").try_acquire().await.unwrap().is_some());
 
     set("off");
     assert!(!is_busy(&running, "after").await);
+}
+
+/// The primary's host name may still lead to the former primary when an instance starts.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_retired_primary_grants_no_lock_to_a_new_instance() {
+    let server = PostgresServer::start();
+    let url = server.url("postgres");
+    client(&url).await;
+    reconfigure(&server, READ_ONLY, "on").await;
+
+    let new = patient(&url).build().unwrap();
+
+    eventually("the cause and the remedy are named", LONG, async || {
+        let said = new.on("k").try_acquire().await.unwrap_err().to_string();
+        said.contains(READ_ONLY) && said.contains("target_session_attrs=any")
+    })
+    .await;
+    assert_eq!(value(&url, "SELECT count(*) FROM distlock.locks"), "0");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

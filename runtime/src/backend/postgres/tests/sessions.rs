@@ -205,18 +205,6 @@ async fn a_server_that_is_away_is_named_without_the_password() {
     assert!(!format!("{error} {backend:?}").contains("secret"), "{error} {backend:?}");
 }
 
-#[tokio::test]
-async fn a_database_that_is_read_only_by_default_is_warned_of_once() {
-    let database = Database::new();
-    let name = database.name();
-    query(&database.url, &format!("ALTER DATABASE {name} SET default_transaction_read_only = on"));
-    let backend = database.backend();
-    for expected in [1, 0] {
-        backend.migrate().await.unwrap();
-        assert_eq!(backend.take_warnings().len(), expected);
-    }
-}
-
 /// Whether the server would choose a bitmap scan depends on what its last vacuum saw, so this tests the
 /// setting instead of the plan.
 #[tokio::test]
