@@ -82,7 +82,11 @@ impl MockPooler {
 
 fn serve(mut client: &TcpStream, socket: &Path, state: &Mutex<State>) -> io::Result<()> {
     client.set_nodelay(true)?;
-    let startup = read_body(client)?;
+    let mut startup = read_body(client)?;
+    if startup == SSL_REQUEST {
+        client.write_all(b"N")?;
+        startup = read_body(client)?;
+    }
     if String::from_utf8_lossy(&startup).contains("options") {
         let refusal = b"SFATAL\0C08P01\0Munsupported startup parameter: options\0\0";
         return client.write_all(&frame(b"E", refusal));
@@ -160,3 +164,6 @@ fn frame(kind: &[u8], body: &[u8]) -> Vec<u8> {
 
 const QUERY: [u8; 1] = *b"Q";
 const READY_FOR_QUERY: [u8; 1] = *b"Z";
+
+/// The body with which a client asks for TLS.
+const SSL_REQUEST: [u8; 4] = 80_877_103_u32.to_be_bytes();

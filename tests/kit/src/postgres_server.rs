@@ -149,8 +149,15 @@ impl PostgresServer {
     /// Starts this server's only pooler on a TCP port, and returns its address. The server must be from
     /// [`start`](Self::start). The pooler ends with the process.
     pub fn start_pooler_on_tcp(&self) -> SocketAddr {
+        self.start_pooler_on_tcp_with("")
+    }
+
+    /// Like [`start_pooler_on_tcp`](Self::start_pooler_on_tcp), with more lines of `settings`. They
+    /// must admit the user postgres without TLS or a password.
+    pub fn start_pooler_on_tcp_with(&self, settings: &str) -> SocketAddr {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()));
-        let listen = format!("listen_addr={}\nlisten_port={}", address.ip(), address.port());
+        let listen =
+            format!("listen_addr={}\nlisten_port={}\n{settings}", address.ip(), address.port());
         at_exit::stop(&start_pooler(&self.folder, &listen, POOLED_SESSIONS), "KILL", &self.folder);
         eventually_blocking("the pooler answers", START_LIMIT, || {
             try_query(&format!("postgres://postgres@{address}/postgres"), "SELECT 1").is_ok()
@@ -216,14 +223,14 @@ fn run(folder: &Path, settings: &[String]) -> Child {
     log_to(&mut server, &folder.join("log")).spawn().unwrap()
 }
 
-/// `listen` has the settings that say where the pooler listens.
+/// `listen` has the settings that say where the pooler listens, and may override others.
 fn start_pooler(folder: &Path, listen: &str, sessions: usize) -> Child {
     let settings = folder.join("pgbouncer.ini");
     let folder = folder.display();
     let text = format!(
-        "[databases]\n* = host={folder} user=postgres\n[pgbouncer]\n{listen}\n\
+        "[databases]\n* = host={folder} user=postgres\n[pgbouncer]\n\
          unix_socket_dir={folder}\nauth_type=any\npool_mode=transaction\nmax_client_conn=1000\n\
-         default_pool_size={sessions}\nadmin_users=postgres\n"
+         default_pool_size={sessions}\nadmin_users=postgres\n{listen}\n"
     );
     fs::write(&settings, text).unwrap();
     let mut pooler = as_postgres(Path::new("pgbouncer"));

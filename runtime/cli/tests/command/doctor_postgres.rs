@@ -100,7 +100,11 @@ fn role_that_only_reads_postgres_and_tls_that_is_forgone_are_reported() {
 
     // This address leads to the test's server too, but is no loopback address.
     let said = examine(&format!("postgres://analyst@0.0.0.0:{port}/postgres"));
-    assert_says(&said, &["WRONG rights", "distlock TO analyst", "note encryption"]);
+    assert_says(&said, &["WRONG rights", "distlock TO analyst"]);
+    // Another package of the workspace may have turned on the library's TLS.
+    let with_tls = distlock::LockClient::builder().url("postgres://db/shop?sslmode=require");
+    let lacks_tls = with_tls.build().is_err_and(|error| error.to_string().contains("tls-ring"));
+    assert_eq!(said.contains("note encryption"), lacks_tls, "{said}");
 
     let said = examine(&format!("postgres://postgres@127.0.0.1:{port}/postgres"));
     assert!(said.contains("ok rights") && !said.contains("encryption"), "{said}");

@@ -29,6 +29,7 @@ mod roles;
 mod settings;
 mod sharing;
 mod urls;
+mod without_sslmode;
 
 /// Starts a server whose certificate for `localhost` is from `authority`, and returns its port too.
 /// `files` must include `hba.conf`.

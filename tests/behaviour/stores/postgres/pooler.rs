@@ -24,7 +24,7 @@ async fn start_refusing(
             let socket = socket.clone();
             // Either side may hang up at any time, which ends the task.
             tokio::spawn(async move {
-                let startup = read_body(&mut client).await?;
+                let startup = read_startup(&mut client).await?;
                 if String::from_utf8_lossy(&startup).contains(word) {
                     let fields = format!("SFATAL\0C{code}\0M{text}\0\0");
                     return client.write_all(&frame(b"E", fields.as_bytes())).await;
@@ -140,7 +140,7 @@ async fn start_repeating(server: &PostgresServer) -> SocketAddr {
 }
 
 async fn repeat_option(mut client: TcpStream, mut pool: UnixStream) -> io::Result<()> {
-    let startup = String::from_utf8(read_body(&mut client).await?).unwrap();
+    let startup = String::from_utf8(read_startup(&mut client).await?).unwrap();
     let (head, options) = startup.split_once("options\0").unwrap();
     let (option, tail) = options.split_once('\0').unwrap();
     let set = format!("SET {}'\0", option.replace("-c ", "").replace('=', " = '"));
@@ -164,6 +164,17 @@ async fn read_reply(pool: &mut UnixStream) -> io::Result<Vec<u8>> {
             return Ok(reply);
         }
     }
+}
+
+/// Reads a client's first message, after declining its request for TLS.
+async fn read_startup(client: &mut TcpStream) -> io::Result<Vec<u8>> {
+    const SSL_REQUEST: [u8; 4] = 80_877_103_u32.to_be_bytes();
+    let first = read_body(client).await?;
+    if first != SSL_REQUEST {
+        return Ok(first);
+    }
+    client.write_all(b"N").await?;
+    read_body(client).await
 }
 
 async fn read_body(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {

@@ -7,7 +7,6 @@ use testkit::{PostgresServer, Proxy, free_port, patient, postgres_query};
 use super::{client, start_with_tls, value};
 use crate::access::tls::Authority;
 use crate::common::{LONG, LockText};
-use crate::logged;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn urls_that_psql_and_frameworks_take_work() {
@@ -122,33 +121,4 @@ async fn prefer_does_without_tls_where_the_server_has_none() {
         let error = builder(demand).build().unwrap().migrate().await.unwrap_err();
         assert!(error.to_string().contains("does not support TLS"), "{demand}: {error}");
     }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn url_without_sslmode_warns_once_if_another_host_offers_tls() {
-    if testkit::ran_in_own_process() {
-        return;
-    }
-    logged::listen();
-    let rules = [("hba.conf", "local all all trust\nhost all all all trust\n")];
-    let (server, port) = start_with_tls(&Authority::new("ours"), &rules);
-    let warnings_after = async |host: &str, parameters: &str| {
-        let locks =
-            client(&format!("postgres://postgres@{host}:{port}/postgres?{parameters}")).await;
-        locks.on("k").wait(LONG).acquire().await.unwrap().release().await.unwrap();
-        logged::about("sslmode=require").len()
-    };
-    // This address leads to the test's server too, but is no loopback address.
-    let elsewhere = "0.0.0.0";
-
-    assert_eq!(warnings_after("127.0.0.1", "").await, 0);
-    assert_eq!(warnings_after(&server.host(), "").await, 0);
-    assert_eq!(warnings_after(elsewhere, "sslmode=disable").await, 0);
-    assert_eq!(warnings_after(elsewhere, "ssl=false").await, 0);
-    assert_eq!(warnings_after(elsewhere, "").await, 1);
-
-    let plain = free_port();
-    let settings = ["listen_addresses=127.0.0.1", &format!("port={plain}"), "hba_file=hba.conf"];
-    let _without_tls = PostgresServer::start_with(&settings, &rules);
-    assert_eq!(warnings_after(elsewhere, &format!("port={plain}")).await, 1);
 }

@@ -21,6 +21,8 @@ mod replies;
 mod rows;
 mod sessions;
 mod urls;
+#[cfg(target_os = "linux")]
+mod without_tls;
 
 /// A database on a server that the tests of this process share.
 pub(crate) struct Database {
