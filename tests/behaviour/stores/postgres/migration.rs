@@ -42,3 +42,50 @@ async fn hold_outlasts_migrations_that_wait_for_a_vacuum() {
 async fn hold_outlasts_migrations_that_wait_for_a_writer() {
     hold_outlasts_migrations_behind("ROW EXCLUSIVE").await;
 }
+
+/// Starts a server that publishes all its tables, of which `orders` is the application's.
+fn start_publisher() -> PostgresServer {
+    let server = PostgresServer::start_with(&["listen_addresses=", "wal_level=logical"], &[]);
+    postgres_query(&server.url("postgres"), ORDERS);
+    postgres_query(&server.url("postgres"), "CREATE PUBLICATION everything FOR ALL TABLES");
+    server
+}
+
+const ORDERS: &str = "CREATE TABLE orders (id integer PRIMARY KEY)";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn first_migration_that_would_stop_a_subscriber_is_refused_and_its_remedy_works() {
+    let (publisher, subscriber) = (start_publisher(), PostgresServer::start());
+    let (source, copy) = (publisher.url("postgres"), subscriber.url("postgres"));
+    postgres_query(&copy, ORDERS);
+    let place = format!("host={} user=postgres dbname=postgres", publisher.folder().display());
+    postgres_query(
+        &copy,
+        &format!("CREATE SUBSCRIPTION shop CONNECTION '{place}' PUBLICATION everything"),
+    );
+    let locks = patient(&source).build().unwrap();
+
+    let error = locks.migrate().await.unwrap_err();
+
+    let said = error.to_string();
+    assert!(!error.is_retryable() && said.contains("\"everything\""), "{said}");
+    assert!(said.contains("migrate each subscriber") && said.contains("CREATE SCHEMA distlock"));
+    assert_eq!(value(&source, "SELECT to_regnamespace('distlock') IS NULL"), "t");
+
+    client(&copy).await;
+    postgres_query(&source, "CREATE SCHEMA distlock");
+    locks.migrate().await.unwrap();
+    locks.on("k").wait(LONG).acquire().await.unwrap().release().await.unwrap();
+    postgres_query(&source, "INSERT INTO orders VALUES (1)");
+    let has_order = async || value(&copy, "SELECT count(*) FROM orders") == "1";
+    eventually("the application's replication goes on", LONG, has_order).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn publication_without_a_slot_does_not_hinder_the_first_migration() {
+    let publisher = start_publisher();
+
+    let locks = client(&publisher.url("postgres")).await;
+
+    locks.on("k").wait(LONG).acquire().await.unwrap().release().await.unwrap();
+}
