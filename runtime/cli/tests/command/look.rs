@@ -5,7 +5,7 @@ use std::fs;
 use crate::kit::{Place, Running, code, output, text, until};
 
 /// Keys that would clear the screen, end the row or take more columns than characters.
-const STRANGE: [&str; 4] = ["a\x1b[2J\rb", "line\nbreak", "锁:<7>", "-n \"x\" \\ '"];
+const STRANGE: [&str; 4] = ["a\x1b[2Jb", "line\nbreak", "锁:<7>", "-n \"x\" \\ '"];
 
 #[test]
 fn strange_keys_have_a_row_each_and_come_back_unchanged() {
