@@ -164,76 +164,64 @@ fn bare_path_is_refused_with_the_urls_for_a_socket_and_a_folder() {
     }
 }
 
-const NO_DURATION: &str = "connect_timeout is not a duration such as 5s";
+const REDIS: [&str; 2] = ["redis://:PW@db/", "redlock://:PW@a,b,c/"];
+const LENIENT: [&str; 4] =
+    ["redis-cluster://h/", "redis-sentinel://h/main", "postgres://h/db", "mysql://h/db"];
+const STRICT: [&str; 2] = ["etcd://h/locks", "zookeeper://h/locks"];
+
+#[track_caller]
+fn assert_unusable_parameters_are_refused(start: &str) {
+    for (parameters, cause) in [
+        ("connect_timeout=5S", "connect_timeout is not a duration"),
+        ("password=PW&connect_timeout=5S", "connect_timeout is not a duration"),
+        ("connect_timeout=5;password=PW", "connect_timeout is not a duration"),
+        // In the URLs of other programs, a bare number may mean milliseconds.
+        ("response_timeout=3", "response_timeout is not a duration"),
+        ("password=PW&response_timeout=0s", "response_timeout is not a duration"),
+        ("response_timeout=3;password=PW", "response_timeout is not a duration"),
+        ("min_replicas=1", "set it on the builder"),
+        ("minReplicas=1", "set it on the builder"),
+        ("min-replicas=1", "set it on the builder"),
+    ] {
+        let error = refusal_of(&format!("{start}?{parameters}"));
+        assert!(error.contains(cause) && !error.contains("5S"), "{start}?{parameters}: {error}");
+    }
+}
 
 #[test]
-fn connect_timeout_that_is_no_duration_is_a_warning_without_the_value() {
-    if ran_in_own_process() {
-        return;
+fn redis_refuses_our_parameters_that_would_have_no_effect() {
+    for start in REDIS {
+        assert_unusable_parameters_are_refused(start);
     }
-    logged::listen();
-    for url in [
-        "redis://db/?connect_timeout=5S",
-        "redis://db/?password=PW&connect_timeout=5S",
-        "redlock://a,b,c/?connect_timeout=5;password=PW",
-    ] {
-        let told = logged_for(url);
-        assert!(matches!(&told[..], [line] if line.starts_with("WARN")), "{url}: {told:?}");
-        assert!(told[0].contains(NO_DURATION), "{told:?}");
-        assert!(!told[0].contains("5S") && !told[0].contains("PW"), "{told:?}");
-    }
+    let nodes = ["redis://a/", "redis://b/?min_replicas=1", "redis://c/"];
+    let error = LockClient::builder().quorum(nodes).build().unwrap_err();
+    assert!(error.to_string().contains("set it on the builder"), "{error}");
 }
 
 #[test]
 #[cfg_attr(not(feature = "full"), ignore = "needs every driver: --features full")]
-fn stores_that_refuse_unused_parameters_say_what_is_wrong_with_connect_timeout() {
-    for start in ["etcd://h", "zookeeper://h"] {
-        let builder = LockClient::builder().url(format!("{start}/locks?connect_timeout=5S"));
-        let error = builder.build().unwrap_err().to_string();
-        assert!(error.contains(NO_DURATION) && !error.contains("5S"), "{error}");
-    }
-}
-
-const NEEDS_A_UNIT: &str = "response_timeout is not a duration with a unit";
-
-/// In the URLs of other programs, a bare number may mean milliseconds.
-#[test]
-fn response_timeout_without_a_unit_is_a_warning_that_asks_for_one() {
+fn every_store_refuses_our_parameters_that_would_have_no_effect() {
     if ran_in_own_process() {
         return;
     }
     logged::listen();
-    for url in [
-        "redis://db/?response_timeout=3000",
-        "redis://db/?password=PW&response_timeout=0s",
-        "redlock://a,b,c/?response_timeout=3;password=PW",
-    ] {
-        let told = logged_for(url);
-        assert!(matches!(&told[..], [line] if line.starts_with("WARN")), "{url}: {told:?}");
-        assert!(told[0].contains(NEEDS_A_UNIT) && !told[0].contains("PW"), "{told:?}");
-    }
-}
-
-#[test]
-#[cfg_attr(not(feature = "full"), ignore = "needs every driver: --features full")]
-fn every_store_takes_a_response_timeout_only_with_a_unit() {
-    if ran_in_own_process() {
-        return;
-    }
-    logged::listen();
-    let warning =
-        ["redis-cluster://h/", "redis-sentinel://h/main", "postgres://h/db", "mysql://h/db"];
-    let refusing = ["etcd://h/locks", "zookeeper://h/locks"];
-    for start in warning.iter().chain(&refusing) {
+    for start in LENIENT.iter().chain(&STRICT) {
+        assert_unusable_parameters_are_refused(start);
         assert_eq!(logged_for(&format!("{start}?response_timeout=3s")), [""; 0], "{start}");
     }
-    for start in warning {
-        let told = logged_for(&format!("{start}?response_timeout=3"));
-        assert!(matches!(&told[..], [line] if line.contains(NEEDS_A_UNIT)), "{start}: {told:?}");
+}
+
+#[test]
+#[cfg_attr(not(feature = "full"), ignore = "needs every driver: --features full")]
+fn parameters_of_other_drivers_are_accepted() {
+    if ran_in_own_process() {
+        return;
     }
-    for start in refusing {
-        let builder = LockClient::builder().url(format!("{start}?response_timeout=3"));
-        let error = builder.build().unwrap_err().to_string();
-        assert!(error.contains(NEEDS_A_UNIT), "{error}");
+    logged::listen();
+    for start in REDIS.iter().chain(&LENIENT) {
+        for parameter in ["connect_timeout=0", "connect_timeout=2.5", "pool_size=5"] {
+            let told = logged_for(&format!("{start}?{parameter}"));
+            assert!(matches!(&told[..], [line] if line.contains("ignored")), "{start}: {told:?}");
+        }
     }
 }
