@@ -6,3 +6,4 @@ mod panicking_drop;
 mod refused_duties;
 mod scheduled;
 mod two_jobs;
+mod zone_files;
