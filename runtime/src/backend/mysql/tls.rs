@@ -7,11 +7,9 @@ use tokio_rustls::rustls::RootCertStore;
 use tokio_rustls::rustls::crypto::CryptoProvider;
 
 use super::url::TlsRequest;
+use crate::backend::toolkit::pem::{certificates, private_key, without_byte_order_marks};
 use crate::backend::toolkit::root_file::RootFile;
-use crate::backend::toolkit::tls::{
-    AskClientCert, ClientPem, Pem, Tls, ask_client, certificates, private_key, provider,
-    without_byte_order_marks,
-};
+use crate::backend::toolkit::tls::{AskClientCert, ClientPem, Pem, Tls, ask_client, provider};
 use crate::backend::{StoreError, StoreResult};
 
 /// The settings of all encrypted connections of a client.

@@ -26,6 +26,8 @@ pub(super) mod keepalive;
     feature = "zookeeper"
 ))]
 pub(super) mod lookup;
+#[cfg(feature = "rustls")]
+pub(super) mod pem;
 #[cfg(any(feature = "etcd", feature = "mysql", feature = "postgres", feature = "redis"))]
 pub(super) mod per_runtime;
 pub(super) mod race;

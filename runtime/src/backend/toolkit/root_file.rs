@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::task::spawn_blocking;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
-use super::tls::{certificates, root_store};
+use super::pem::{certificates, root_store};
 use crate::util::mutex::Mutex;
 
 pub(crate) struct RootFile {

@@ -87,24 +87,6 @@ fn a_caller_that_is_given_up_by_an_ended_runtime_may_enter_one() {
     assert_eq!(has_entered.try_recv(), Ok(()));
 }
 
-/// A request for a lock. Its reply is the lock, which shows that it was sent.
-struct Echo(Lock);
-
-impl Batched for Echo {
-    type Link = Silent;
-    type Reply = Lock;
-
-    const OUTLIVES_ITS_CALLER: bool = false;
-
-    async fn alone(self, _connection: &Arc<Silent>) -> StoreResult<Lock> {
-        Ok(self.0)
-    }
-
-    async fn together(requests: Vec<Self>, _connection: Arc<Silent>) -> Vec<StoreResult<Lock>> {
-        requests.into_iter().map(|Self(lock)| Ok(lock)).collect()
-    }
-}
-
 #[test]
 fn withdrawal_finds_its_own_request_while_others_come_and_go() {
     let lock = |number: usize| Lock::new("key".into(), number.to_string().into());
@@ -113,20 +95,20 @@ fn withdrawal_finds_its_own_request_while_others_come_and_go() {
     for round in 0..50 {
         for number in 4 * round..4 * (round + 1) {
             let (caller, receiver) = oneshot::channel();
-            waiting.push((Echo(lock(number)), caller));
+            waiting.push((lock(number), caller));
             receivers.push(receiver);
         }
         for number in [4 * round + 2, 3 * round, round] {
             let is_waiting = !sent.contains(&lock(number)) && !withdrawn.contains(&lock(number));
-            let caller = waiting.withdraw(&lock(number), |it| &it.0);
+            let caller = waiting.withdraw(&lock(number), |it| it);
             assert_eq!(caller.is_some(), is_waiting, "{number}");
             if let Some(caller) = caller {
-                caller.send(Ok(lock(number))).unwrap();
-                assert_eq!(receivers[number].try_recv().unwrap().unwrap(), lock(number));
+                caller.send(number).unwrap();
+                assert_eq!(receivers[number].try_recv(), Ok(number));
                 withdrawn.push(lock(number));
             }
         }
-        for (Echo(lock), caller) in waiting.take(if round % 10 == 9 { 12 } else { 3 }) {
+        for (lock, caller) in waiting.take(if round % 10 == 9 { 12 } else { 3 }) {
             assert_eq!(caller.is_closed(), withdrawn.contains(&lock));
             sent.push(lock);
         }

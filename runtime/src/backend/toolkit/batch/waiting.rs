@@ -3,14 +3,13 @@
 use std::collections::{HashMap, VecDeque};
 use std::mem;
 
-use tokio::sync::oneshot;
+use tokio::sync::oneshot::{self, Sender};
 
-use super::{Batched, MANY, ReplySender};
 use crate::backend::Lock;
 
-/// Requests with their callers, oldest first.
-pub(super) struct Waiting<R: Batched> {
-    requests: VecDeque<(R, ReplySender<R>)>,
+/// Requests with their callers, who wait for a `T`. The oldest comes first.
+pub(super) struct Waiting<R, T> {
+    requests: VecDeque<(R, Sender<T>)>,
     /// How many requests were taken. A request's *number* is this plus its position.
     taken: u64,
     /// The number of each lock's newest request, among those below `indexed`. Only `withdraw` fills it, so
@@ -19,7 +18,7 @@ pub(super) struct Waiting<R: Batched> {
     indexed: u64,
 }
 
-impl<R: Batched> Waiting<R> {
+impl<R, T> Waiting<R, T> {
     pub(super) fn new() -> Self {
         Self { requests: VecDeque::new(), taken: 0, numbers: HashMap::new(), indexed: 0 }
     }
@@ -36,15 +35,15 @@ impl<R: Batched> Waiting<R> {
         self.requests.front().map(|(request, _)| request)
     }
 
-    pub(super) fn push(&mut self, request: (R, ReplySender<R>)) {
+    pub(super) fn push(&mut self, request: (R, Sender<T>)) {
         if self.is_empty() {
-            self.requests.reserve(2 * MANY);
+            self.requests.reserve(FIRST_CAPACITY);
         }
         self.requests.push_back(request);
     }
 
     /// Removes the oldest requests, `most` of them at most.
-    pub(super) fn take(&mut self, most: usize) -> Vec<(R, ReplySender<R>)> {
+    pub(super) fn take(&mut self, most: usize) -> Vec<(R, Sender<T>)> {
         let requests: Vec<_> = if most < self.len() {
             self.requests.drain(..most).collect()
         } else {
@@ -59,12 +58,7 @@ impl<R: Batched> Waiting<R> {
     }
 
     /// Removes the caller of the request for `lock`. The request keeps its place, but is not sent.
-    pub(super) fn withdraw(
-        &mut self,
-        lock: &Lock,
-        lock_of: fn(&R) -> &Lock,
-    ) -> Option<ReplySender<R>> {
-        const { assert!(!R::OUTLIVES_ITS_CALLER, "it would be sent without its caller") };
+    pub(super) fn withdraw(&mut self, lock: &Lock, lock_of: fn(&R) -> &Lock) -> Option<Sender<T>> {
         let from = self.indexed.max(self.taken);
         let new = self.requests.range((from - self.taken) as usize..).zip(from..);
         self.numbers.extend(new.map(|((request, _), number)| (lock_of(request).clone(), number)));
@@ -75,3 +69,6 @@ impl<R: Batched> Waiting<R> {
         Some(mem::replace(caller, oneshot::channel().0))
     }
 }
+
+/// Enough for most batches, so that they grow without a further allocation.
+const FIRST_CAPACITY: usize = 10;
