@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::path::Path;
+use std::sync::mpsc;
 use std::time::{Duration, SystemTime};
 
 use distlock::{LockClient, LockError};
@@ -9,9 +10,10 @@ use testkit::{
     Data, Etcd, RedisServer, ZookeeperServer, eventually, free_port, patient, server_folder,
     unique_key,
 };
+use tokio::runtime::Builder;
 
 use super::tls::{Authority, Identity, TlsServer};
-use crate::common::{LONG, LockText};
+use crate::common::{LONG, LockText, SOON};
 
 /// Writes the files of a new authority, and of a server certificate that it has issued.
 fn rotate(folder: &Path) {
@@ -194,4 +196,21 @@ async fn authority_that_was_removed_from_the_file_is_no_longer_trusted() {
         lock_once(&client).await.is_err_and(|it| it.to_string().contains("untrusted issuer"))
     })
     .await;
+}
+
+#[test]
+fn client_connects_while_the_blocking_pool_of_the_program_is_full() {
+    let (authority, folder) = (Authority::new("ours"), server_folder());
+    let server = TlsServer::start(&authority, &authority.issue(&["127.0.0.1"]), "no");
+    let file = folder.path().join("ca.crt");
+    write_long_ago(&file, &authority.pem());
+    let url = format!("{}?tls_root_cert={}", server.url(), file.display());
+    let runtime =
+        Builder::new_current_thread().max_blocking_threads(1).enable_all().build().unwrap();
+    let (_end_of_test, blocked) = mpsc::channel::<()>();
+    runtime.spawn_blocking(move || blocked.recv());
+
+    let client = patient(url).wait(SOON).build().unwrap();
+
+    runtime.block_on(lock_once(&client)).unwrap();
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::task::spawn_blocking;
+use tokio::time::timeout;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
 use super::pem::{certificates, root_store};
@@ -29,8 +30,8 @@ impl RootFile {
     /// have locks to renew.
     pub(crate) async fn roots(self: &Arc<Self>) -> Vec<CertificateDer<'static>> {
         let file = Arc::clone(self);
-        // If that fails, the last good roots stay.
-        let _ = spawn_blocking(move || file.read()).await;
+        // If that fails, or the program's blocking pool is full, the last good roots stay.
+        let _ = timeout(READ_WITHIN, spawn_blocking(move || file.read())).await;
         self.roots.lock().clone()
     }
 
@@ -58,5 +59,8 @@ impl RootFile {
 /// For this long after a change, the file only adds roots. A bundle whose writer is between two
 /// certificates is valid PEM, so only time tells it from a bundle from which a CA was removed.
 const WRITTEN_WITHIN: Duration = Duration::from_secs(60);
+
+/// A small part of the default `connect_timeout`. A read that ends later serves the next connection.
+const READ_WITHIN: Duration = Duration::from_millis(250);
 
 const SETTING: &str = "tls_root_cert";
