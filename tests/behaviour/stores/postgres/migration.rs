@@ -89,3 +89,15 @@ async fn publication_without_a_slot_does_not_hinder_the_first_migration() {
 
     locks.on("k").wait(LONG).acquire().await.unwrap().release().await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn user_who_may_not_see_replication_slots_can_migrate() {
+    let server = PostgresServer::start();
+    let admin = server.url("postgres");
+    postgres_query(&admin, "CREATE ROLE shop LOGIN; GRANT CREATE ON DATABASE postgres TO shop");
+    postgres_query(&admin, "REVOKE SELECT ON pg_catalog.pg_replication_slots FROM PUBLIC");
+
+    let locks = client(&admin.replace("postgres@", "shop@")).await;
+
+    locks.on("k").wait(LONG).acquire().await.unwrap().release().await.unwrap();
+}
