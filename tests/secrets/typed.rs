@@ -116,9 +116,18 @@ fn namespace_with_leftovers_of_an_environment_file_is_refused() {
 #[tokio::test]
 async fn unusual_namespace_is_used_exactly_as_written() {
     let persian = "کتاب\u{200c}ها";
-    for namespace in
-        ["shop%20", "shop #12", "my shop", "{shop}", "bob's", "c#", "US$", "दुकान", persian]
-    {
+    for namespace in [
+        "shop%20",
+        "shop #12",
+        "my shop",
+        "{shop}",
+        "bob's",
+        "c#",
+        "US$",
+        "Outer$Inner",
+        "दुकान",
+        persian,
+    ] {
         let locks = LockClient::builder().url("memory:").namespace(namespace).build().unwrap();
 
         let guard = locks.lock(LockKey::literal("k")).acquire().await.unwrap();
