@@ -4,7 +4,8 @@ use testkit::{Store, on_every_store, unique_key};
 use tokio::time::Instant;
 
 use crate::common::{
-    LONG, LockText, SOON, WOKEN, bound, calls_wait, freed_within, ms, poll_once, queued, unpolled,
+    LONG, LockText, SOON, WOKEN, bound, calls_wait, freed, freed_within, ms, poll_once, queued,
+    unpolled,
 };
 
 on_every_store! {
@@ -108,7 +109,10 @@ async fn released_guard_passes_its_lock_to_a_local_waiter(store: Store) {
         assert!(old.is_lost() && !guard.is_lost());
         assert!(old.extend(ms(1_000)).await.is_err());
         assert_eq!(store.owner_of(&key).await.as_deref(), Some(guard.owner()));
+        let released = guard.owner().to_owned();
         guard.release().await.unwrap();
-        assert_eq!(store.owner_of(&key).await, None);
+        assert_ne!(store.owner_of(&key).await, Some(released));
+        // The waiter's own place in the store's queue is given up in the background.
+        freed(&store, &key).await;
     }
 }

@@ -151,7 +151,9 @@ async fn waiter_that_comes_in_while_the_slot_moves_brings_its_lower_limit() {
     let cluster = Cluster::start();
     let key = cluster.key_at(0, "lower");
     let (others, waiter) = (client(&cluster), client(&cluster));
-    let of_five = || others.on(&key).options(LockOptions::new().max_holders(5)).lease(10 * LONG);
+    // With a longer lease the holders would subscribe too, and renew when that is cut. Their renewal would
+    // admit the waiter by a message that it cannot hear.
+    let of_five = || others.on(&key).options(LockOptions::new().max_holders(5)).lease(LONG);
     let _stays = of_five().acquire().await.unwrap();
     let expires = of_five().acquire().await.unwrap();
     let [queue, holders] = ["queue", "holders"].map(|name| format!("distlock:{{{key}}}:{name}"));
