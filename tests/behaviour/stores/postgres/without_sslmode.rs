@@ -8,6 +8,9 @@ use super::{client, start_with_tls, value};
 use crate::access::tls::Authority;
 use crate::common::{LONG, LockText};
 
+/// The test's own server on 127.0.0.1. On Linux, this address leads there but counts as another host.
+const HOST: &str = if cfg!(target_os = "linux") { "0.0.0.0" } else { "127.0.0.1" };
+
 /// Starts a server with TLS, the tables, and the user `app`, whom `rules` admit.
 async fn start(rules: &str) -> (PostgresServer, u16) {
     let rules = format!("local all all trust\n{rules}\n");
@@ -23,8 +26,7 @@ async fn start(rules: &str) -> (PostgresServer, u16) {
 
 /// Takes a lock as `app`, and returns whether all its sessions are encrypted, as `t` or `f`.
 async fn encryption_of_a_lock(server: &PostgresServer, port: u16, parameters: &str) -> String {
-    let locks =
-        client(&format!("postgres://app:secret@127.0.0.1:{port}/postgres{parameters}")).await;
+    let locks = client(&format!("postgres://app:secret@{HOST}:{port}/postgres{parameters}")).await;
     let guard = locks.on("k").wait(LONG).acquire().await.unwrap();
     let encrypted = value(
         &server.url_at(port, "postgres"),
@@ -39,6 +41,18 @@ async fn plain_password_is_encrypted_if_the_server_offers_tls() {
     let (server, port) = start("host all app all password").await;
 
     assert_eq!(encryption_of_a_lock(&server, port, "").await, "t");
+    assert_eq!(encryption_of_a_lock(&server, port, "?sslmode=disable").await, "f");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg(target_os = "linux")]
+async fn plain_password_is_withheld_from_another_host_that_admits_the_user_only_without_tls() {
+    let (server, port) = start("hostnossl all app all password").await;
+    let locks = patient(format!("postgres://app:secret@{HOST}:{port}/postgres")).build().unwrap();
+
+    let error = locks.migrate().await.unwrap_err();
+
+    assert!(error.to_string().contains("sslmode=disable to send it"), "{error}");
     assert_eq!(encryption_of_a_lock(&server, port, "?sslmode=disable").await, "f");
 }
 
@@ -78,7 +92,7 @@ async fn user_whom_pgbouncer_admits_only_without_tls_gets_locks() {
          client_tls_key_file={folder}/pooler.key"
     ));
 
-    let locks = client(&format!("postgres://postgres@{pooler}/postgres")).await;
+    let locks = client(&format!("postgres://postgres:any@{HOST}:{}/postgres", pooler.port())).await;
 
     locks.on("k").wait(LONG).acquire().await.unwrap().release().await.unwrap();
 }
