@@ -137,6 +137,24 @@ async fn a_retired_primary_grants_no_lock_to_a_new_instance() {
     assert_eq!(value(&url, "SELECT count(*) FROM distlock.locks"), "0");
 }
 
+/// Operators give this setting to users that report or monitor, on a healthy primary.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_read_only_role_is_refused_only_if_the_url_demands_a_writable_server() {
+    let server = PostgresServer::shared();
+    let database = new_database(&server).await;
+    let url = server.url(&database);
+    postgres_query(
+        &url,
+        &format!("ALTER ROLE postgres IN DATABASE {database} SET {READ_ONLY} = on"),
+    );
+
+    let strict = patient(format!("{url}?target_session_attrs=read-write")).build().unwrap();
+
+    let error = strict.on("k").try_acquire().await.unwrap_err();
+    assert!(error.to_string().contains(READ_ONLY), "{error}");
+    assert!(client(&url).await.on("k").try_acquire().await.unwrap().is_some());
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_silent_first_host_is_skipped() {
     let server = PostgresServer::shared();
