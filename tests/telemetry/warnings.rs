@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use distlock::settings::Release;
 use distlock::{LockClient, LockKey};
-use testkit::{Imitation, RedisServer, eventually, unique_key};
+use testkit::{Imitation, Proxy, RedisServer, eventually, unique_key};
 
 use crate::log::{about, warnings};
 
@@ -62,7 +62,7 @@ async fn policy_that_evicts_locks_is_logged_once_for_each_client() {
 
 /// The role is KeyDB's, and the policy Dragonfly's.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn active_replica_and_unknown_policy_are_logged_once_for_each_client() {
+async fn active_replica_and_unknown_policy_of_a_successor_are_logged_once() {
     if testkit::ran_in_own_process() {
         return;
     }
@@ -74,11 +74,39 @@ async fn active_replica_and_unknown_policy_are_logged_once_for_each_client() {
     });
     let greeting = [("server", "redis"), ("version", "6.3.4"), ("role", "active-replica")];
     let active = Imitation::of_greeting(server.address(), &greeting);
-    for (imitation, text) in [(evicting, "may evict locks"), (active, "active replica")] {
-        use_both_connections(&server, &imitation.url()).await;
-        let told = about(&imitation.address().to_string());
-        assert!(told.len() == 2 && told[0].contains(text), "{told:?}");
+    for (successor, text) in [(evicting, "may evict locks"), (active, "active replica")] {
+        let address = Proxy::start(server.address());
+        let locks = testkit::patient(address.url()).connect().await.unwrap();
+        address.lead_to(successor.address());
+        let told = || about(&address.address().to_string());
+        for _ in 0..2 {
+            address.cut();
+            eventually("the client reconnects, and warns", Duration::from_secs(20), async || {
+                let lease = Duration::from_secs(3);
+                locks
+                    .lock("running")
+                    .lease(lease)
+                    .run(|_| tokio::time::sleep(lease / 2))
+                    .await
+                    .unwrap();
+                told().iter().any(|line| line.contains(text))
+            })
+            .await;
+        }
+        assert_eq!(told().iter().filter(|line| line.contains(text)).count(), 1, "{:?}", told());
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn eviction_that_the_user_allows_is_not_logged() {
+    if testkit::ran_in_own_process() {
+        return;
+    }
+    drop(warnings());
+    let server =
+        RedisServer::with_arguments(&["--maxmemory", "64mb", "--maxmemory-policy", "allkeys-lru"]);
+    use_both_connections(&server, &format!("{}?allow_eviction=true", server.url())).await;
+    assert_eq!(about(&server.address().to_string()), [""; 0]);
 }
 
 /// Without access to the channel, waiters poll, and one warning says so.

@@ -1,12 +1,13 @@
 //! What is particular to one store, and its faults.
 //!
-//! `network`, `server`, `subscriber`, `wire` and `write_pause` are of Redis.
+//! `eviction`, `network`, `server`, `subscriber`, `successors`, `wire` and `write_pause` are of Redis.
 
 mod cluster;
 #[cfg(all(feature = "mysql", feature = "postgres"))]
 mod database;
 #[cfg(feature = "etcd")]
 mod etcd;
+mod eviction;
 #[cfg(target_os = "linux")]
 mod file;
 mod healthy;
@@ -24,10 +25,12 @@ mod replica_acks;
 mod replicas;
 mod sentinel;
 mod sentinel_epochs;
+mod sentinel_silence;
 mod server;
 #[cfg(all(feature = "mysql", feature = "postgres"))]
 mod slow_commits;
 mod subscriber;
+mod successors;
 mod wire;
 mod write_pause;
 #[cfg(feature = "zookeeper")]

@@ -35,6 +35,30 @@ fn redis_that_evicts_locks_is_reported_with_the_choices() {
 }
 
 #[test]
+fn only_run_refuses_a_redis_that_may_evict_locks() {
+    let place = Place::alone();
+    place.server.run::<()>(&["CONFIG", "SET", "maxmemory", "64mb"]);
+    place.server.run::<()>(&["CONFIG", "SET", "maxmemory-policy", "volatile-lru"]);
+
+    let refused = output(&mut place.run("", "echo ran"));
+    assert!(!refused.status.success() && refused.stdout.is_empty(), "{refused:?}");
+    assert!(text(&refused.stderr).contains("allow_eviction=true"), "{refused:?}");
+    let allowed = format!("{}?allow_eviction=true", place.server.url());
+    assert_eq!(
+        text(&output(place.run("", "echo ran").env("DISTLOCK_URL", allowed)).stdout),
+        "ran\n"
+    );
+
+    let (said, _) = examine(&place, &place.server.url());
+    assert_eq!(said.matches("WRONG  eviction").count(), 1, "{said}");
+    assert!(said.contains("the self-test passed") && said.contains("round trip"), "{said}");
+    for command in ["ls", "inspect any", "migrate", "unlock any --yes"] {
+        let said = text(&output(&mut place.distlock(command)).stderr);
+        assert!(!said.contains("evict") && !said.contains("Usage"), "{command}: {said}");
+    }
+}
+
+#[test]
 fn redis_without_an_append_only_file_gets_a_note() {
     let found = findings(&RedisServer::start().url());
     let advice = remedy(&found, "note durability");

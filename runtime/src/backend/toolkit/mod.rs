@@ -39,6 +39,7 @@ pub(crate) mod servers;
 pub(crate) mod settings;
 #[cfg(feature = "__simulator")]
 mod simulated;
+pub(crate) mod start;
 #[cfg(feature = "rustls")]
 pub(crate) mod tls;
 pub(crate) mod tls_parameters;

@@ -12,6 +12,7 @@ use crate::backend::redis::server::Server;
 use crate::backend::toolkit::race::first_node;
 use crate::backend::toolkit::reporter::Reporter;
 use crate::backend::{Events, StoreResult, StoreWarning};
+use crate::util::clock::Clock;
 use crate::util::mutex::Mutex;
 
 pub(super) struct ClusterState {
@@ -39,6 +40,18 @@ struct Known {
     messages: Messages,
     /// Whether a subscription of the kind in `messages` has succeeded.
     messages_tried: bool,
+}
+
+impl Known {
+    /// The nodes that serve, in the `next` topology, the slots of primaries that have just failed.
+    fn successors_of_failed(&self, next: &Topology) -> Vec<Address> {
+        let successor = |address| {
+            let slot = self.topology.as_ref()?.slot_of(address)?;
+            Some(next.primaries()[next.owner(slot)?].clone()).filter(|it| it != address)
+        };
+        let failed = self.servers.iter().filter(|(_, server)| server.grace.has_just_failed());
+        failed.filter_map(|(address, _)| successor(address)).collect()
+    }
 }
 
 impl fmt::Debug for ClusterState {
@@ -128,6 +141,10 @@ impl ClusterState {
             return false;
         }
         let topology = Arc::new(Topology::new(layout));
+        // Before any request can follow the new topology.
+        for successor in known.successors_of_failed(&topology) {
+            self.server_in(&mut known, &successor).grace.pause_from(Clock::Boot.now());
+        }
         known.servers.retain(|address, _| topology.primaries().contains(address));
         for (address, server) in &known.servers {
             server.note_slot(topology.slot_of(address));
@@ -150,14 +167,17 @@ impl ClusterState {
 
     /// Returns the `Server` for `address`, creating it on first use.
     pub(super) fn server(&self, address: &Address) -> Arc<Server> {
-        if let Some(server) = self.known.lock().servers.get(address) {
+        self.server_in(&mut self.known.lock(), address)
+    }
+
+    fn server_in(&self, known: &mut Known, address: &Address) -> Arc<Server> {
+        if let Some(server) = known.servers.get(address) {
             return Arc::clone(server);
         }
-        let mut known = self.known.lock();
         let slot = known.topology.as_ref().and_then(|topology| topology.slot_of(address));
-        let server = Server::of_cluster(self.config.at(address), slot);
-        let server = known.servers.entry(address.clone()).or_insert_with(|| Arc::new(server));
-        Arc::clone(server)
+        let server = Arc::new(Server::of_cluster(self.config.at(address), slot));
+        known.servers.insert(address.clone(), Arc::clone(&server));
+        server
     }
 
     /// Takes the warnings about nodes that may evict locks. Each is returned only once.

@@ -1,0 +1,101 @@
+//! A client that hears from neither the sentinels nor the replicas may be cut off with a replaced primary.
+//!
+//! The stage `network` tests this with a real partition.
+
+use distlock::{LockClient, LockErrorKind};
+use testkit::{RedisServer, SentinelSetup, eventually, patient, unique_key};
+use tokio::task::block_in_place;
+use tokio::time::sleep;
+
+use crate::common::{LONG, LockText, PAST_ONE_LEASE, RENEWED, renews};
+
+async fn connect(url: &str) -> LockClient {
+    patient(url).lease(RENEWED).connect().await.unwrap()
+}
+
+fn replicas(setup: &SentinelSetup) -> Vec<&RedisServer> {
+    let primary = setup.wait_for_master(None).port();
+    setup.servers().iter().filter(|it| it.port() != primary).collect()
+}
+
+async fn assert_locks_go_on(locks: &LockClient) {
+    let guard = locks.on(&unique_key("held")).acquire().await.unwrap();
+    // Longer than the client needs to miss its sentinels, and the primary its replicas.
+    sleep(PAST_ONE_LEASE).await;
+    renews(locks, 2).await;
+    assert!(!guard.is_lost());
+    assert!(locks.on(&unique_key("new")).try_acquire().await.unwrap().is_some());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
+async fn primary_without_replicas_and_most_sentinels_grants_and_renews_nothing() {
+    let setup = block_in_place(SentinelSetup::start);
+    let (locks, replicas) = (connect(&setup.url()).await, replicas(&setup));
+    let guard = locks.on("held").acquire().await.unwrap();
+
+    (1..3).for_each(|index| setup.kill_sentinel(index));
+    replicas.iter().for_each(|replica| replica.pause());
+
+    eventually("the holder stops", LONG, async || guard.is_lost()).await;
+    let newcomer = patient(setup.url()).build().unwrap();
+    for locks in [&locks, &newcomer] {
+        let error = locks.on(&unique_key("new")).try_acquire().await.unwrap_err();
+        assert_eq!(error.kind(), LockErrorKind::Backend);
+        assert!(error.to_string().contains("may have been replaced"), "{error}");
+    }
+
+    replicas[0].resume();
+    locks.on("held").wait(LONG).run(async |_| ()).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
+async fn locks_go_on_with_one_replica_and_no_sentinel() {
+    let setup = block_in_place(SentinelSetup::start);
+    let locks = connect(&setup.url()).await;
+    replicas(&setup)[0].kill();
+    (0..3).for_each(|index| setup.kill_sentinel(index));
+    assert_locks_go_on(&locks).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
+async fn locks_go_on_with_most_sentinels_and_no_replica() {
+    let setup = block_in_place(SentinelSetup::start);
+    let locks = connect(&setup.url()).await;
+    replicas(&setup).iter().for_each(|replica| replica.kill());
+    setup.kill_sentinel(0);
+    assert_locks_go_on(&locks).await;
+}
+
+/// The name may stand for several sentinels, of which only the one that was reached is down.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
+async fn locks_go_on_with_one_host_name_for_all_sentinels() {
+    let setup = block_in_place(SentinelSetup::start);
+    let name = setup.sentinels()[0].address().to_string();
+    let locks = connect(&setup.url().replace(&setup.hosts(), &name)).await;
+    replicas(&setup).iter().for_each(|replica| replica.kill());
+    setup.kill_sentinel(0);
+    assert_locks_go_on(&locks).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
+async fn healthy_calls_do_not_ask_for_replicas() {
+    let setup = block_in_place(SentinelSetup::start);
+    let locks = connect(&setup.url()).await;
+    let guard = locks.on("held").acquire().await.unwrap();
+    // Sentinels send `INFO` too, so only this client's connections can tell: each shows its last command.
+    let primary = setup.wait_for_master(None);
+    for _ in 0..3 {
+        renews(&locks, 1).await;
+        let new = locks.on(&unique_key("new")).acquire().await.unwrap();
+        let clients: String = primary.run(&["CLIENT", "LIST", "TYPE", "normal"]);
+        let mut ours = clients.lines().filter(|line| !line.contains("name=sentinel"));
+        assert!(!ours.any(|line| line.contains("cmd=info")), "{clients}");
+        new.release().await.unwrap();
+    }
+    guard.release().await.unwrap();
+}

@@ -1,0 +1,148 @@
+//! One server restarts.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use distlock::{LockClient, LockErrorKind, distributed_lock};
+use testkit::{Data, Imitation, Proxy, RedisServer, eventually, patient, unique_key};
+use tokio::task::block_in_place;
+use tokio::time::sleep;
+
+use super::{hold, overlaps};
+use crate::common::{LONG, LockText, RENEWED, SOON, ms};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn holder_stops_before_a_restarted_server_grants_its_lock() {
+    for scheme in ["", "redisson+"] {
+        assert_eq!(overlaps_after_losing_data(&RedisServer::start(), scheme).await, 0, "{scheme}");
+    }
+}
+
+/// As in a container without a volume.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn holder_stops_first_if_the_append_only_file_is_lost_too() {
+    assert_eq!(overlaps_after_losing_data(&RedisServer::durable(), "").await, 0);
+}
+
+/// The holder hears of the restart half a second after its rival.
+async fn overlaps_after_losing_data(server: &RedisServer, scheme: &str) -> usize {
+    let proxy = Proxy::start(server.address());
+    let holders = hold(&format!("{scheme}{}", proxy.url()), &[unique_key("restart")]).await;
+    let rival = patient(format!("{scheme}{}", server.url())).connect().await.unwrap();
+    proxy.stall();
+    block_in_place(|| server.restart(Data::Lost));
+    let heal = async {
+        sleep(ms(500)).await;
+        proxy.heal();
+    };
+    tokio::join!(overlaps(&rival, &holders), heal).0
+}
+
+/// A pause of two seconds would fail these calls.
+async fn assert_serves_a_short_wait(locks: &LockClient) {
+    let call = locks.on(&unique_key("short")).wait(ms(1_500)).run(async |_| ());
+    call.await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn server_that_has_loaded_its_append_only_file_grants_immediately() {
+    let server = RedisServer::durable();
+    let locks = patient(server.url()).connect().await.unwrap();
+    block_in_place(|| server.restart(Data::Kept));
+    assert_serves_a_short_wait(&locks).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn new_client_and_long_idle_client_are_served_immediately() {
+    let server = RedisServer::start();
+    let idle = patient(server.url()).build().unwrap();
+    idle.on("before").run(async |_| ()).await.unwrap();
+    block_in_place(|| server.restart(Data::Lost));
+    assert_serves_a_short_wait(&patient(server.url()).build().unwrap()).await;
+
+    eventually("the restart is long ago", LONG, async || {
+        let info: String = server.run(&["INFO", "server"]);
+        !(0..5).any(|seconds| info.contains(&format!("uptime_in_seconds:{seconds}\r")))
+    })
+    .await;
+    assert_serves_a_short_wait(&idle).await;
+}
+
+/// A job that runs once a day would otherwise skip that day.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn try_lock_right_after_a_restart_gets_a_free_lock() {
+    let server = RedisServer::start();
+    let locks = patient(server.url()).connect().await.unwrap();
+    block_in_place(|| server.restart(Data::Lost));
+    let several = locks.lock_all(["a", "b"].map(crate::common::literal));
+    let (one, several) = tokio::join!(locks.on("daily").try_acquire(), several.try_acquire());
+    assert!(one.unwrap().is_some());
+    assert!(several.unwrap().is_some());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn call_with_run_unlocked_gets_its_lock_right_after_a_restart() {
+    #[distributed_lock(key = "cache", client = locks, wait = "1s", on_unavailable = "run_unlocked")]
+    async fn refill(locks: &LockClient, server: &RedisServer) -> Result<bool, distlock::LockError> {
+        Ok(server.run(&["EXISTS", "cache"]))
+    }
+    let server = RedisServer::start();
+    let locks = patient(server.url()).connect().await.unwrap();
+    block_in_place(|| server.restart(Data::Lost));
+    let (first, second) = tokio::join!(refill(&locks, &server), refill(&locks, &server));
+    assert!(first.unwrap() && second.unwrap(), "both ran under the lock");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn call_that_cannot_outwait_the_pause_is_told_the_cause() {
+    let server = RedisServer::start();
+    let locks = patient(server.url()).connect().await.unwrap();
+    block_in_place(|| server.kill());
+    assert!(locks.on("down").try_acquire().await.is_err());
+    block_in_place(|| server.restart(Data::Lost));
+    let error = locks.on("short").wait(ms(1_500)).acquire().await.unwrap_err();
+    assert_eq!(error.kind(), LockErrorKind::Backend);
+    assert!(!error.is_busy());
+    assert!(error.to_string().contains("has just restarted or taken over"), "{error}");
+    locks.on("default wait").run(async |_| ()).await.unwrap();
+}
+
+/// Some managed services answer each connection from another process.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn endpoint_with_another_run_id_for_each_connection_fails_no_call() {
+    let server = RedisServer::start();
+    let info: String = server.run(&["INFO", "server"]);
+    let run_id = info.lines().find(|line| line.starts_with("run_id:")).unwrap().to_owned();
+    let count = AtomicU64::new(0);
+    let endpoint = Imitation::of_replies(server.address(), move |frame| {
+        frame.replace(&run_id, &format!("run_id:{:040}", count.fetch_add(1, Ordering::Relaxed)))
+    });
+    let locks = patient(endpoint.url()).connect().await.unwrap();
+    for _ in 0..3 {
+        assert_serves_a_short_wait(&locks).await;
+        server.run::<()>(&["CLIENT", "KILL", "TYPE", "normal"]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn user_without_info_is_served_after_a_restart() {
+    let user = ["--user", "app", "on", ">secret", "~*", "&*", "+@all", "-info"];
+    let server = RedisServer::with_arguments(&user);
+    let locks = patient(server.url().replace("//", "//app:secret@")).connect().await.unwrap();
+    block_in_place(|| server.restart(Data::Lost));
+    assert_serves_a_short_wait(&locks).await;
+}
+
+/// The holder must restore its lock on each node before the next one restarts.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn quorum_keeps_its_holder_and_its_callers_in_a_rolling_restart() {
+    let nodes = [(); 3].map(|()| RedisServer::start());
+    let hosts = nodes.each_ref().map(|node| node.address().to_string()).join(",");
+    let locks = patient(format!("redlock://{hosts}/")).connect().await.unwrap();
+    let guard = locks.on("held").lease(RENEWED).acquire().await.unwrap();
+    for node in &nodes {
+        block_in_place(|| node.restart(Data::Lost));
+        assert_serves_a_short_wait(&locks).await;
+        eventually("the lock is restored", SOON, async || node.run(&["EXISTS", "held"])).await;
+    }
+    assert!(!guard.is_lost());
+}
