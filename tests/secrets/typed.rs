@@ -217,6 +217,7 @@ fn every_store_refuses_our_parameters_that_would_have_no_effect() {
     for start in LENIENT.iter().chain(&STRICT) {
         assert_unusable_parameters_are_refused(start);
         assert_eq!(logged_for(&format!("{start}?response_timeout=3s")), [""; 0], "{start}");
+        assert_eq!(logged_for(&format!("{start}?response_timeout=")), [""; 0], "{start}");
     }
 }
 
