@@ -321,33 +321,6 @@ async fn retry_errors_without_a_wait_is_logged_once_for_each_name() {
     assert!(told[0].contains("lock=mail") && told[1].contains("lock=cart"), "{told:?}");
 }
 
-#[test]
-fn nodes_of_a_quorum_on_one_server_are_logged_and_accepted() {
-    if testkit::ran_in_own_process() {
-        return;
-    }
-    // Building connects to nothing.
-    let told = |builder: distlock::settings::LockClientBuilder| {
-        warnings().clear();
-        builder.build().unwrap();
-        warnings().join("\n")
-    };
-    let of_urls = |urls: [&str; 3]| told(LockClient::builder().quorum(urls));
-
-    let databases = ["redis://:secret@a/0", "redis://:secret@a/1", "redis://:secret@a/2"];
-    let text = of_urls(databases);
-    assert!(text.contains("same Redis server") && text.contains("nodes=1 and 2"), "{text}");
-    assert!(!text.contains("secret") && text.lines().count() == 1, "{text}");
-    assert!(of_urls(["redis://a/", "redis://b/", "valkey://A:6379/1"]).contains("nodes=1 and 3"));
-    assert!(told(LockClient::builder().url("redlock://a,b,B/")).contains("nodes=2 and 3"));
-    let clients = databases.map(|url| redis::Client::open(url).unwrap());
-    assert!(told(LockClient::builder().quorum(clients)).contains("nodes=1 and 2"));
-
-    assert_eq!(of_urls(["redis://a/", "redis://a:6380/", "redis://b/"]), "");
-    let services = ["x", "y", "z"].map(|service| format!("redis-sentinel://s1,s2/{service}"));
-    assert_eq!(told(LockClient::builder().quorum(services)), "");
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_of_a_cluster_is_an_error_only_in_the_url_of_one_server() {
     if testkit::ran_in_own_process() {

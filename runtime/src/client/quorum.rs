@@ -77,12 +77,6 @@ pub(super) fn check(nodes: &[Store]) -> Result<(), String> {
                 let text = |url| StoreUrl::parse(url).map(|url| url.expose());
                 text(one).is_some_and(|one| Some(one) == text(other)) && scheme != "memory"
             }
-            #[cfg(feature = "redis")]
-            (Store::Redis(one), Store::Redis(other)) => {
-                let (one, other) = (one.get_connection_info(), other.get_connection_info());
-                one.addr() == other.addr()
-                    && one.redis_settings().db() == other.redis_settings().db()
-            }
             _ => false,
         };
         if nodes[..index].iter().any(same) {
@@ -91,26 +85,20 @@ pub(super) fn check(nodes: &[Store]) -> Result<(), String> {
                 index + 1
             ));
         }
+        #[cfg(feature = "redis")]
+        if let Some(server) = server_of(node)
+            && let Some(earlier) =
+                nodes[..index].iter().position(|it| server_of(it).as_ref() == Some(&server))
+        {
+            return Err(format!(
+                "node {} of the quorum is on the same Redis server as node {}, so one restart can give a \
+                 lock two holders: give each node its own server, or use that server without a quorum",
+                index + 1,
+                earlier + 1
+            ));
+        }
     }
     Ok(())
-}
-
-/// The numbers, from 1, of the first two nodes of a quorum that name one Redis server, as with two of
-/// its databases. Two different names for one server are not detected.
-#[cfg(feature = "redis")]
-pub(super) fn nodes_on_one_server(store: &Store) -> Option<(usize, usize)> {
-    let servers: Vec<_> = match store {
-        Store::Quorum(nodes) => nodes.iter().map(server_of).collect(),
-        Store::Url(url) if store.scheme() == "redlock" => {
-            let urls = node_urls(&mut StoreUrl::parse(url)?).ok()?;
-            urls.into_iter().map(|url| server_of(&Store::Url(url))).collect()
-        }
-        _ => return None,
-    };
-    servers.iter().enumerate().find_map(|(index, server)| {
-        let earlier = servers[..index].iter().position(|it| it.is_some() && it == server)?;
-        Some((earlier + 1, index + 1))
-    })
 }
 
 /// The host and port of a node that is a single Redis server, or the path of its socket. Sentinels do

@@ -318,6 +318,30 @@ async fn invalid_quorum_is_refused_by_the_builder() {
     );
 }
 
+/// One restart would empty several nodes.
+#[test]
+fn nodes_on_one_redis_server_are_refused() {
+    let refusal = |builder: LockClientBuilder| builder.build().unwrap_err().to_string();
+    let of_urls = |urls: [&str; 3]| LockClient::builder().quorum(urls);
+    let databases = ["redis://:secret@a/0", "redis://:secret@a/1", "redis://:secret@a/2"];
+    let clients = databases.map(|url| redis::Client::open(url).unwrap());
+    for (builder, one, other) in [
+        (of_urls(databases), 2, 1),
+        (LockClient::builder().quorum(clients), 2, 1),
+        (of_urls(["redis://a/", "redis://b/", "valkey://A:6379/1"]), 3, 1),
+        (LockClient::builder().url("redlock://a,b,B/"), 3, 2),
+    ] {
+        let text = refusal(builder);
+        let cause = format!("node {one} of the quorum is on the same Redis server as node {other}");
+        assert!(text.contains(&cause) && !text.contains("secret"), "{text}");
+    }
+
+    of_urls(["redis://a/", "redis://a:6380/", "redis://b/"]).build().unwrap();
+    // The same sentinels may watch several independent services.
+    let services = ["x", "y", "z"].map(|service| format!("redis-sentinel://s1,s2/{service}"));
+    LockClient::builder().quorum(services).build().unwrap();
+}
+
 /// A quorum can mix nodes given as a URL, a `redis::Client` and a `MemoryStore`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_may_be_of_several_kinds() {
