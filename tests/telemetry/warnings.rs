@@ -84,7 +84,7 @@ async fn active_replica_and_unknown_policy_of_a_successor_are_logged_once() {
             eventually("the client reconnects, and warns", Duration::from_secs(20), async || {
                 let lease = Duration::from_secs(3);
                 locks
-                    .lock("running")
+                    .lock(distlock::lock_key!("running"))
                     .lease(lease)
                     .run(|_| tokio::time::sleep(lease / 2))
                     .await
@@ -206,7 +206,7 @@ async fn refused_release_is_logged_with_the_error_of_the_store() {
     }
     drop(warnings());
     let (server, key) = (RedisServer::start(), unique_key("refused"));
-    let proxy = testkit::Proxy::start(server.address());
+    let proxy = Proxy::start(server.address());
     let client = testkit::patient(proxy.url()).connect().await.unwrap();
     let guard = client.lock(LockKey::literal(key.clone())).acquire().await.unwrap();
     proxy.answer_next("EVALSHA", "-ERR bad lua script");
