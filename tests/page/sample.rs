@@ -1,4 +1,4 @@
-//! The sample of the manual, as printed: it lets in only those who know the password.
+//! The sample of the page on monitoring, as printed: it lets in only those who know the password.
 
 use axum::body::Body;
 use tower::ServiceExt;
@@ -7,7 +7,7 @@ include!("printed/admin.rs");
 
 #[test]
 fn sample_is_the_one_on_the_page() {
-    let page = include_str!("../../runtime/docs/page.md");
+    let page = include_str!("../../examples/monitoring/README.md");
     assert!(page.contains(include_str!("printed/admin.rs")));
 }
 

@@ -28,7 +28,7 @@ mod printed {
 
 #[test]
 fn page_shows_the_program_that_runs() {
-    assert_eq!(blocks(PAGE, "rust"), [include_str!("printed/deployed.rs")]);
+    assert_eq!(blocks(PAGE, "rust")[0], include_str!("printed/deployed.rs"));
 }
 
 #[test]

@@ -1,14 +1,11 @@
-//! The examples on the page about shutting down. `tests/behaviour` runs the service whose lines it
-//! shows first.
+//! The examples on shutting down: that of the page about deploying, and the recipe for two servers.
 
 use crate::pages::blocks;
 
 #[test]
 fn page_shows_the_code_that_runs() {
-    let [serve, others @ ..] = &blocks("runtime/docs/shutdown.md", "rust")[..] else { panic!() };
+    let [_main, others @ ..] = &blocks("runtime/docs/deploying.md", "rust")[..] else { panic!() };
 
-    let service = include_str!("../behaviour/programs/printed/service.rs");
-    assert!(service.replace("\n    ", "\n").contains(serve), "{serve}");
     assert_eq!(others, [include_str!("printed/on_message.rs")]);
 }
 

@@ -7,23 +7,23 @@ use std::path::Path;
 use testkit::repository;
 
 #[test]
-fn page_on_metrics_quotes_every_log_message() {
+fn page_on_operating_quotes_every_log_message() {
     let quotes = quotes();
     let mut messages = messages();
 
     messages.retain(|message| !quotes.iter().any(|quote| message.begins_with(quote)));
 
-    assert!(messages.is_empty(), "quote the opening words of these in metrics.md: {messages:#?}");
+    assert!(messages.is_empty(), "quote the opening words of these in operating.md: {messages:#?}");
 }
 
 #[test]
-fn each_quote_on_the_page_on_metrics_begins_one_log_message() {
+fn each_quote_on_the_page_on_operating_begins_one_log_message() {
     let messages = messages();
     let mut quotes = quotes();
 
     quotes.retain(|quote| messages.iter().filter(|it| it.begins_with(quote)).count() != 1);
 
-    assert!(quotes.is_empty(), "in metrics.md, these begin no message, or several: {quotes:#?}");
+    assert!(quotes.is_empty(), "in operating.md, these begin no message or several: {quotes:#?}");
 }
 
 /// A message, or a quote of one.
@@ -42,8 +42,8 @@ impl Message {
 
 /// The quotes in the first column of each table on logs. The table's header quotes its level.
 fn quotes() -> Vec<Message> {
-    let page = fs::read_to_string(repository().join("runtime/docs/metrics.md")).unwrap();
-    let (_, logs) = page.split_once("\n## Logs\n").unwrap();
+    let page = fs::read_to_string(repository().join("runtime/docs/operating.md")).unwrap();
+    let logs = page.split("\n## ").find(|section| section.starts_with("Log messages\n")).unwrap();
     let mut quotes = Vec::new();
     for table in logs.split("\n\n").filter(|block| block.starts_with('|')) {
         let cells = table.lines().map(|row| row.split('|').nth(1).unwrap());

@@ -1,6 +1,6 @@
 //! A page for operators: who holds which lock, for how long, and who waits.
 //!
-//! [The manual](crate::guide::page) shows how to mount a [`LocksPage`].
+//! [`LocksPage`] is a tower service, which you mount behind your application's authorisation.
 
 mod data;
 mod forgery;

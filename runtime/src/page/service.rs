@@ -21,7 +21,13 @@ use crate::survey::{Monitor, Order};
 ///
 /// **It has no access control.** It shows the keys and holders of all locks, which name customers,
 /// orders and hosts: mount it behind the authorisation of your application, even if it is
-/// read-only. [The manual](crate::guide::page) shows how.
+/// read-only. The repository's `examples/monitoring/README.md` shows how to ask for a password.
+///
+/// The page also shows the last 20 locks that this process lost, and the last 20 for which a call timed
+/// out. On a store that cannot list locks, it shows only what this process holds and waits for.
+///
+/// It works under any path, behind a proxy that strips a prefix, and with a `Content-Security-Policy` of
+/// `default-src 'self'`. It loads no external resources.
 ///
 /// Clones share one scan of the store, which runs while any of them has viewers.
 #[derive(Clone)]

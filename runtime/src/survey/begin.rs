@@ -56,6 +56,12 @@ impl LockClient {
     /// - It lists at most 1000 holders of one lock.
     /// - Each `LockClient` reports only its oldest holds: up to 1000 for a survey that runs once,
     ///   and between 10 and 500 for a live view.
+    /// - A `LockClient` answers roll calls once it has called `connect` or `listen`, and otherwise within
+    ///   25 seconds of its first lock.
+    /// - Without a roll call, a live holder can show as "not renewed" when it has no need to renew: in its
+    ///   last lease before `max_hold`, or during a long `min_hold`.
+    /// - A live holder shows as "silent" if it connected to a Redis 8.8 that was out of memory and refused
+    ///   `SUBSCRIBE`.
     pub fn survey(&self, prefix: &str) -> Survey {
         let source = Source::new(self.clone(), Scope::Under(self.stored_prefix(prefix)));
         Survey { source, observed: Duration::ZERO }

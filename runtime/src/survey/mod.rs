@@ -2,7 +2,7 @@
 //!
 //! [`LockClient::survey`](crate::LockClient::survey) starts a [`Survey`], which runs once, or
 //! continuously in a [`Monitor`]. Both give an [`Overview`] with a [`LockReport`] for each lock.
-//! [The manual](crate::guide::operating) explains the states, and what each store can report.
+//! [The manual](crate::guide::operating) explains the states that need attention.
 
 mod begin;
 mod claim;
