@@ -46,7 +46,7 @@ races! {
     control_payment_fails: Payment, "/lock-alone";
 }
 
-/// A race tries no equal tokens, as `testing-in-depth.md` warns.
+/// A race tries no equal tokens, as the documentation of `race_rounds` warns.
 #[tokio::test]
 async fn control_without_the_owner_passes() {
     expect(true, play(Fenced, "/no-owner")).await;

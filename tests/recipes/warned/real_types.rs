@@ -101,7 +101,7 @@ async fn misspelt() -> Result<String, LockError> {
     Ok(held.key().to_owned())
 }
 
-/// The first step of correcting a deployed key, as in `warnings.md`. The lower attribute locks first.
+/// The first step of changing a deployed key, as in `functions.md`. The lower attribute locks first.
 #[distributed_lock(key = "stock:<sku_id>", wait = "0s")]
 #[distributed_lock(key = LockKey::literal("stock:{sku_id}"), wait = "0s")]
 async fn under_both(sku_id: u64) -> Done {
