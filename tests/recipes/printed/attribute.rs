@@ -6,7 +6,7 @@ async fn deduct(sku_id: u64) -> Result<String, LockError> {
 }
 
 #[tokio::main]
-async fn main() -> Result<(), LockError> {
+async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let url = std::env::var("REDIS_URL").unwrap_or_else(|_| "redis://127.0.0.1/".to_owned());
     let locks = LockClient::connect(&url).await?;
     locks.install_default()?; // The attribute uses this client.
