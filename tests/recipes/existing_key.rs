@@ -1,4 +1,4 @@
-//! The function with which `coming-from.md` keeps the key of a hand-written lock.
+//! The function with which `migrating.md` keeps the key of a hand-written lock.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ include!("printed/existing_key.rs");
 #[test]
 fn page_prints_the_code_that_runs() {
     let printed = include_str!("printed/existing_key.rs").to_owned();
-    assert!(blocks("runtime/docs/coming-from.md", "rust").contains(&printed));
+    assert!(blocks("runtime/docs/migrating.md", "rust").contains(&printed));
 }
 
 #[tokio::test]

@@ -1,5 +1,5 @@
-//! The permissions, the key and the counter on the page about Redisson, on a server that another
-//! application uses.
+//! The permissions, the key and the counter that the manual prints for Redisson, on a server that
+//! another application uses.
 
 use std::fs;
 
@@ -30,9 +30,9 @@ async fn permissions_and_counter_survive_a_restart_beside_another_application() 
     let url = |user: &str| format!("redis://{user}@{}/", server.address());
     let run = |line: &str| server.run::<()>(&line.split_whitespace().collect::<Vec<_>>());
     run("SET visits 1");
-    let usual = blocks("runtime/docs/redis.md", "text").concat();
+    let usual = testkit::section(include_str!("../../runtime/docs/redis.md"), "Permissions");
     let usual = usual.lines().find(|line| line.starts_with("ACL SETUSER locks ")).unwrap();
-    let [permissions, counter] = blocks("runtime/docs/redisson.md", "text").try_into().unwrap();
+    let [permissions, counter] = blocks("runtime/docs/migrating.md", "text").try_into().unwrap();
 
     run(&format!("{usual} >secret {permissions}"));
     run("ACL SAVE");

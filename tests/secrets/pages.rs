@@ -8,7 +8,7 @@ use testkit::repository;
 fn pages_show_the_code_that_runs() {
     for (page, code) in [
         ("options.md", include_str!("printed/settings.rs")),
-        ("connecting.md", include_str!("printed/token.rs")),
+        ("stores.md", include_str!("printed/token.rs")),
     ] {
         let text = fs::read_to_string(repository().join("runtime/docs").join(page)).unwrap();
         assert!(text.contains(&format!("\n{code}```")), "{page}");

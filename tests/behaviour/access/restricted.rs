@@ -62,9 +62,10 @@ async fn waiters_go_by_timer_where_subscriptions_are_unknown() {
     passes_on(&server, &server.url(), &unique_key("no-subscriptions")).await;
 }
 
-/// The words of the `ACL SETUSER locks` line in a documentation page.
+/// The words of the `ACL SETUSER locks` line that `page` prints for a single server.
 fn documented(page: &'static str) -> Vec<&'static str> {
-    let line = page.lines().find(|line| line.starts_with("ACL SETUSER locks "));
+    let section = testkit::section(page, "Permissions");
+    let line = section.lines().find(|line| line.starts_with("ACL SETUSER locks "));
     line.expect("a line to copy").split(' ').collect()
 }
 

@@ -67,7 +67,7 @@ pub use self::eventually::{eventually, eventually_blocking, unique_key};
 pub use self::folder::server_folder;
 pub use self::imitation::Imitation;
 pub use self::machine::remove_variables;
-pub use self::markdown::{code_block_with, code_blocks};
+pub use self::markdown::{code_block_with, code_blocks, section};
 pub use self::port::{free_port, is_port_free};
 pub use self::process::{Orders, Process, ran_in_own_process};
 pub use self::proxy::{Gate, Proxy};

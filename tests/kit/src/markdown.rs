@@ -11,3 +11,9 @@ pub fn code_block_with<'a>(page: &'a str, text: &str) -> &'a str {
     let found = code_blocks(page).find(|(_, code)| code.contains(text));
     found.unwrap_or_else(|| panic!("no code block contains {text:?}")).1
 }
+
+/// The text under the heading `## title`, with its subsections. Panics if there is no such heading.
+pub fn section<'a>(page: &'a str, title: &str) -> &'a str {
+    let found = page.split("\n## ").find_map(|part| part.strip_prefix(title)?.strip_prefix('\n'));
+    found.unwrap_or_else(|| panic!("no section is called {title:?}"))
+}

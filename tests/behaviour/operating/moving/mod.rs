@@ -1,4 +1,4 @@
-//! A running service moves to another store, as `coming-from.md` describes. `printed.rs` is its code.
+//! A running service moves to another store, as `migrating.md` describes. `printed.rs` is its code.
 
 use std::future::pending;
 use std::time::SystemTime;
@@ -19,7 +19,7 @@ on_every_store! {
 
 #[test]
 fn page_prints_the_code_that_runs() {
-    let page = include_str!("../../../../runtime/docs/coming-from.md");
+    let page = include_str!("../../../../runtime/docs/migrating.md");
     assert!(page.contains(include_str!("printed.rs")));
 }
 

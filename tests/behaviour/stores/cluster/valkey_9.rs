@@ -48,7 +48,7 @@ async fn locks_in_redissons_format_do_not_trigger_the_fault() {
     assert_fault_was_not_triggered(cluster.primaries());
 }
 
-/// The symptom and the remedy that `cluster.md` describes.
+/// The symptom and the remedy that `redis.md` describes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs Valkey 9: .ci/run servers"]
 async fn failover_and_restart_end_the_fault_and_keep_locks_and_data() {

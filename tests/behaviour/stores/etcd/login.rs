@@ -52,7 +52,8 @@ async fn hold_outlasts_a_change_of_the_users() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commands_of_the_manual_allow_locks_and_harm_no_other_user() {
-    let page = include_str!("../../../../runtime/docs/etcd.md");
+    let page = include_str!("../../../../runtime/docs/etcd-and-zookeeper.md");
+    let page = testkit::section(page, "etcd");
     let printed = |beginning| page.split('`').find(|code| code.starts_with(beginning)).unwrap();
     let etcd = Etcd::start(&["--bcrypt-cost", "4"]).await;
     let existing = "for user in root app billing; do

@@ -8,7 +8,10 @@ use crate::backend::contract::{CLAIM, LEASE, TestStore, hold, lock};
 use crate::backend::mysql::{MysqlBackend, MysqlConfig};
 use crate::backend::{Backend, Issued, Released, Renewal, Renewed, Replaced, StoreErrorKind};
 
-const MANUAL: &str = include_str!("../../../../docs/mysql.md");
+/// The manual's section on MySQL, without the grants that the same page prints for PostgreSQL.
+fn manual() -> &'static str {
+    testkit::section(include_str!("../../../../docs/sql.md"), "MariaDB and MySQL")
+}
 
 #[tokio::test]
 async fn many_instances_create_the_tables_concurrently() {
@@ -56,7 +59,7 @@ async fn the_grants_of_the_manual_work_before_the_tables_exist_and_harm_no_other
         shop.signed_in_as(user)
     });
 
-    for grant in MANUAL.lines().filter(|line| line.starts_with("GRANT ")) {
+    for grant in manual().lines().filter(|line| line.starts_with("GRANT ")) {
         shop.run(grant);
     }
     use_everything(&app).await.unwrap();
@@ -74,7 +77,7 @@ async fn the_grants_of_the_manual_work_before_the_tables_exist_and_harm_no_other
 async fn a_user_needs_the_permissions_of_the_manual() {
     let database = Database::new();
     let name = database.name();
-    let grants: Vec<_> = MANUAL.lines().filter_map(|line| line.strip_prefix("GRANT ")).collect();
+    let grants: Vec<_> = manual().lines().filter_map(|line| line.strip_prefix("GRANT ")).collect();
     let grants = grants.iter().filter_map(|grant| grant.split_once(" TO "));
     let grants: Vec<_> = grants.map(|(grant, _)| grant.replace("shop", name)).collect();
     assert_eq!(grants.len(), 2, "{grants:?}");

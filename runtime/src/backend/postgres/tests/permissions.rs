@@ -6,11 +6,14 @@ use super::*;
 use crate::backend::contract::{LEASE, hold, kind_of, lock};
 use crate::backend::{Issued, Renewal, Renewed, StoreErrorKind};
 
-const PAGE: &str = include_str!("../../../../docs/postgres.md");
+/// The manual's section on PostgreSQL, without the grants that the same page prints for MySQL.
+fn manual() -> &'static str {
+    testkit::section(include_str!("../../../../docs/sql.md"), "PostgreSQL")
+}
 
-/// Returns the line or the inline code of `docs/postgres.md` that starts with `beginning`.
+/// Returns the line or the inline code of that section that starts with `beginning`.
 fn documented(beginning: &str) -> &'static str {
-    let mut parts = PAGE.split(['\n', '`']);
+    let mut parts = manual().split(['\n', '`']);
     parts.find(|part| part.starts_with(beginning)).unwrap()
 }
 
@@ -99,7 +102,8 @@ async fn application_with_the_documented_grants_makes_a_dump_that_can_be_restore
     let database = shop_with_locks();
     let ours = lock("k", "ours");
     hold(&*as_user("app", &database).open().await.unwrap(), &ours).await;
-    for (_, grants) in testkit::code_blocks(PAGE).filter(|(_, code)| code.starts_with("GRANT ")) {
+    let blocks = testkit::code_blocks(manual());
+    for (_, grants) in blocks.filter(|(_, code)| code.starts_with("GRANT ")) {
         query(&database.url, grants);
     }
     database.server.restart();

@@ -94,11 +94,12 @@ async fn a_database_that_is_not_there_is_refused() {
 
 /// The commands in the manual's block that creates `user`, each as its words.
 fn printed(user: &str) -> Vec<Vec<&'static str>> {
-    let pages = concat!(
-        include_str!("../../../../docs/redis.md"),
-        include_str!("../../../../docs/operating.md")
-    );
-    let block = testkit::code_block_with(pages, &format!("ACL SETUSER {user} "));
+    let page = match user {
+        // Another section creates the same user for a cluster.
+        "locks" => testkit::section(include_str!("../../../../docs/redis.md"), "Permissions"),
+        _ => include_str!("../../../../docs/operating.md"),
+    };
+    let block = testkit::code_block_with(page, &format!("ACL SETUSER {user} "));
     block.lines().map(|line| line.split(' ').collect()).collect()
 }
 
