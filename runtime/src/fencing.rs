@@ -29,7 +29,8 @@ use std::fmt;
 /// # To another service
 ///
 /// If the storage is behind another service, send the token and the owner with each read and write.
-/// The token goes under the name [`HEADER`](Self::HEADER), and the owner under a name of your choice:
+/// The token goes under the name [`HEADER`](Self::HEADER), and the owner under a name of your choice.
+/// The owner begins with the `instance` name of your `LockClient`, so keep that name in ASCII:
 ///
 #[cfg_attr(feature = "tonic", doc = "```")]
 #[cfg_attr(not(feature = "tonic"), doc = "```ignore")]
@@ -64,7 +65,7 @@ use std::fmt;
 /// the store's clock. On Redis, in databases and in files they increase even if the store's counter
 /// is lost (a restart without data, failover to a lagging replica), as long as the granting
 /// server's clock is not behind the last token.
-/// [The manual](crate::guide::fencing#when-tokens-go-back) has each store and event.
+/// [The table below](#when-tokens-go-back) has each store and event.
 ///
 /// Within one hold, nested calls included, the token stays the same. It fits in 53 bits, so JSON
 /// numbers, SQL `BIGINT`s and Lua represent it exactly.
@@ -76,6 +77,23 @@ use std::fmt;
 /// A token need not be unique. During a [network
 /// partition](crate::guide::outages#network-partitions), two Redis primaries issue tokens
 /// independently, so two holders can have the same token. Their owners tell them apart.
+///
+/// # When tokens go back
+///
+/// Most stores derive tokens from a clock, so the servers' clocks must agree across failovers and
+/// restores.
+///
+/// | store | a token is | tokens go back |
+/// |---|---|---|
+/// | Redis, a quorum, MariaDB, MySQL, PostgreSQL | the server's clock (on PostgreSQL, up to 0.1 s behind it) | if the server forgets its last token, and its clock is behind that token |
+/// | files | the clock (up to 8 s behind it for the first token of a `LockClient`) | if the folder is restored or emptied while processes run |
+/// | etcd | the cluster's revision | when you move here from another store, when all data is lost, and after `etcdutl snapshot restore` without `--bump-revision` and `--mark-compacted` |
+/// | ZooKeeper | the transaction id (`zxid`) | when you move here from another store, when all data is lost, and after a restore |
+/// | Redisson's format | a counter for each key, starting at 1 | whenever Redis loses data, also in a failover, and when you move here without setting the counter |
+/// | memory | microseconds | when you move here from another store |
+///
+/// Callers that pass a lock on within one process share an owner. If tokens go back and two such
+/// callers get the same token, the row accepts the first caller's late write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct FencingToken(u64);
 

@@ -47,16 +47,18 @@ fn page_shows_the_files_that_run() {
     let blocks: Vec<_> = testkit::code_blocks(&page).map(|(_, code)| code).collect();
 
     let files = [
-        include_str!("../recipes/printed/shop.proto"),
-        include_str!("../recipes/printed/grpc.rs"),
         include_str!("../recipes/printed/grpc_producer.rs"),
         include_str!("../recipes/printed/grpc_keepalive.rs"),
         include_str!("../recipes/printed/grpc_retries.json"),
         include_str!("../recipes/printed/grpc_own_status.rs"),
     ];
-    assert_eq!(blocks[1..], files);
-    let server = files[1].replace("\n    ", "\n");
-    assert!(server.contains(blocks[0]), "the first example is a method of the server");
+    assert_eq!(blocks[3..], files);
+    let server = include_str!("../../examples/recipes/grpc_server.rs").replace("\n    ", "\n");
+    for excerpt in &blocks[..3] {
+        assert!(server.contains(excerpt), "the server lacks {excerpt}");
+    }
+    let recipes = fs::read_to_string(repository().join("examples/recipes/README.md")).unwrap();
+    assert!(recipes.contains(include_str!("../recipes/printed/shop.proto")));
 }
 
 #[tokio::test]

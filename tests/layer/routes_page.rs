@@ -1,4 +1,4 @@
-//! The code of the manual's pages on routes, as printed.
+//! The code of the manual's page on HTTP routes, and of its recipes.
 
 use std::fs;
 use std::time::Duration;
@@ -18,13 +18,10 @@ use crate::kit::{LONG, ask, grpc, hold, post, with_header};
 
 #[test]
 fn page_shows_the_files_that_run() {
-    let read = |page| fs::read_to_string(repository().join("runtime/docs").join(page)).unwrap();
-    let (page, in_depth) = (read("routes.md"), read("routes-in-depth.md"));
+    let page = fs::read_to_string(repository().join("runtime/docs/http.md")).unwrap();
 
-    assert!(page.contains(include_str!("../recipes/printed/per_user.rs")));
     assert!(page.contains(include_str!("../recipes/printed/own_response.rs")));
-    assert!(in_depth.contains(include_str!("../recipes/printed/error_format.rs")));
-    assert!(in_depth.contains(include_str!("../recipes/printed/download.rs")));
+    assert!(page.contains(include_str!("../recipes/printed/download.rs")));
 }
 
 mod per_user {
@@ -32,7 +29,7 @@ mod per_user {
 
     use super::{Duration, Router, ask, hold, on_post, post};
 
-    include!("../recipes/printed/per_user.rs");
+    include!("../../examples/recipes/per_user.rs");
 
     #[tokio::test]
     async fn each_user_has_a_lock_and_a_stranger_is_refused() {
@@ -81,7 +78,7 @@ mod own_response {
 }
 
 mod error_format {
-    include!("../recipes/printed/error_format.rs");
+    include!("../../examples/recipes/error_format.rs");
 
     pub(super) fn around(app: Router) -> Router {
         with_error_format(app)

@@ -1,4 +1,4 @@
-//! The rate limit that `kinds.md` recommends for a backlog.
+//! The rate limit that `semaphores.md` recommends for a backlog.
 
 use std::cell::RefCell;
 use std::time::Duration;
@@ -15,7 +15,7 @@ include!("printed/backlog.rs");
 #[test]
 fn page_prints_the_code_that_runs() {
     let printed = include_str!("printed/backlog.rs").to_owned();
-    assert!(blocks("runtime/docs/kinds.md", "rust").contains(&printed));
+    assert!(blocks("runtime/docs/semaphores.md", "rust").contains(&printed));
 }
 
 #[tokio::test(start_paused = true)]

@@ -44,7 +44,7 @@ async fn refused_uploads_do_not_disable_the_readme_s_service() {
 
     let too_long = "7".repeat(600);
     for size in [100_000, 1_000_000] {
-        assert_eq!(join_all((0..10).map(|_| restock("7", size))).await, [409; 10]);
+        assert_eq!(join_all((0..10).map(|_| restock("7", size))).await, [429; 10]);
         assert_eq!(join_all((0..10).map(|_| restock(&too_long, size))).await, [400; 10]);
     }
 
@@ -146,7 +146,7 @@ async fn two_panics_disable_the_site_unless_they_are_caught() {
 
 /// nginx with the configuration of "Behind a proxy".
 async fn printed(instances: [SocketAddr; 2]) -> Nginx {
-    let page = include_str!("../../runtime/docs/routes-in-depth.md");
+    let page = include_str!("../../examples/recipes/README.md");
     let site = code_block_with(page, "proxy_http_version");
     Nginx::with_site(|address| {
         let replace = |site: String, (printed, ours): (&str, String)| {

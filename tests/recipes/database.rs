@@ -54,7 +54,7 @@ impl Database {
         database
     }
 
-    /// Runs the SQL of the page of recipes, and nothing else.
+    /// Runs the SQL of the pages of recipes, and nothing else.
     pub(crate) async fn as_printed() -> Self {
         static NEXT: AtomicUsize = AtomicUsize::new(0);
         let schema = format!("shop_{}", NEXT.fetch_add(1, Ordering::Relaxed));
@@ -62,8 +62,8 @@ impl Database {
         tokio::spawn(connection);
         let database = Self { schema, client };
         database.run(&format!("CREATE SCHEMA {0}; SET search_path = {0}", database.schema)).await;
-        database.run(&pages::blocks(pages::STOCK, "sql").concat()).await;
         database.run(&pages::blocks(pages::RECIPES, "sql").concat()).await;
+        database.run(&pages::blocks(pages::RARER_RECIPES, "sql").concat()).await;
         database
     }
 

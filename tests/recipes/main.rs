@@ -45,17 +45,26 @@ mod with_leader;
 // Written for a user's crate, so `pub`, and without this workspace's lints.
 #[allow(unreachable_pub)]
 mod printed {
-    pub mod cache;
-    pub mod cart;
+    pub mod cache {
+        include!("../../examples/recipes/cache.rs");
+    }
+    pub mod cart {
+        include!("../../examples/recipes/cart.rs");
+    }
     pub mod consumer {
         include!("../../examples/recipes/consumer.rs");
     }
-    pub mod fenced;
+    pub mod fenced {
+        include!("../../examples/recipes/fenced.rs");
+    }
     pub mod payment;
-    pub mod redis_stock;
+    pub mod redis_stock {
+        include!("../../examples/recipes/redis_stock.rs");
+    }
     pub mod rerun {
         include!("../../examples/recipes/rerun.rs");
     }
+    pub mod transfer;
 
     include!("printed/main.rs");
 

@@ -6,9 +6,9 @@ use distlock::LockKey;
 use testkit::{http, repository};
 use tower::ServiceExt;
 
-pub(crate) const STOCK: &str = "runtime/docs/stock.md";
 pub(crate) const RECIPES: &str = "runtime/docs/recipes.md";
 pub(crate) const FENCING: &str = "runtime/docs/fencing.md";
+pub(crate) const RARER_RECIPES: &str = "examples/recipes/README.md";
 
 #[test]
 fn recipes_are_the_files_that_run() {
@@ -16,14 +16,13 @@ fn recipes_are_the_files_that_run() {
         include_str!("printed/stock.rs"),
         include_str!("printed/service.rs"),
         include_str!("printed/main.rs"),
-        include_str!("printed/cart.rs"),
-        include_str!("printed/redis_stock.rs"),
-        include_str!("printed/cache.rs"),
+        include_str!("printed/transfer.rs"),
         include_str!("printed/payment.rs"),
     ];
 
-    assert_eq!([blocks(STOCK, "rust"), blocks(RECIPES, "rust")].concat(), files);
-    assert_eq!(blocks(FENCING, "rust"), [include_str!("printed/fenced.rs")]);
+    assert_eq!(blocks(RECIPES, "rust"), files);
+    let [layers] = blocks("runtime/docs/http.md", "rust,ignore").try_into().unwrap();
+    assert!(files[1].replace("\n    ", "\n").contains(&layers), "the shop has these layers");
     assert_eq!(
         blocks("runtime/docs/guarantees.md", "rust"),
         [include_str!("printed/transaction.rs").split_once("// Not printed.\n").unwrap().1]
@@ -68,7 +67,7 @@ pub(crate) mod readme {
         };
 
         let guard = locks.lock(LockKey::literal("stock:lock:7")).acquire().await.unwrap();
-        assert_eq!(statuses().await, [423, 409]);
+        assert_eq!(statuses().await, [423, 423]);
         guard.release().await.unwrap();
         assert_eq!(statuses().await, [200, 200]);
     }

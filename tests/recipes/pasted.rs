@@ -1,16 +1,14 @@
 //! The recipes compile in a crate of edition 2021 that has only the dependencies that their page names.
 
-use crate::pages::{FENCING, RECIPES, STOCK, blocks, read};
+use crate::pages::{RARER_RECIPES, RECIPES, blocks, read};
 use crate::user_crate::UserCrate;
 
 #[test]
 fn recipes_compile_with_the_dependencies_that_their_page_names() {
-    let [stock, service, main] = blocks(STOCK, "rust").try_into().unwrap();
-    let [cart, in_redis, cache, payment] = blocks(RECIPES, "rust").try_into().unwrap();
+    let [stock, service, main, transfer, payment] = blocks(RECIPES, "rust").try_into().unwrap();
     let example = |name: &str| read(&format!("examples/recipes/{name}.rs"));
-    let shop_needs = blocks(STOCK, "toml").concat();
-    let [redis_needs] = blocks(RECIPES, "toml").try_into().unwrap();
-    let [consumer_needs] = blocks("examples/recipes/README.md", "toml").try_into().unwrap();
+    let shop_needs = blocks(RECIPES, "toml").concat();
+    let [redis_needs, consumer_needs] = blocks(RARER_RECIPES, "toml").try_into().unwrap();
     let shop = |modules: &[String]| {
         let main = main.replace("mod stock;", &format!("mod stock {{ {stock} }}"));
         main.replace("mod service;", &format!("mod service {{ {service} }}")) + &as_modules(modules)
@@ -20,16 +18,16 @@ fn recipes_compile_with_the_dependencies_that_their_page_names() {
         let languages = ["rust", "rust,no_run", "rust,ignore"];
         as_modules(&languages.map(|language| blocks(&page, language)).concat())
     };
-    let fenced = blocks(FENCING, "rust").concat();
+    let [cart, cache, rerun, fenced] = ["cart", "cache", "rerun", "fenced"].map(example);
 
     let crates = [
-        ("shop", shop(&[cart, cache, payment, example("rerun"), fenced]), shop_needs.clone()),
-        ("stock in Redis", shop(&[in_redis]), shop_needs + &redis_needs),
+        ("shop", shop(&[transfer, payment, cart, cache, rerun, fenced]), shop_needs.clone()),
+        ("stock in Redis", shop(&[example("redis_stock")]), shop_needs + &redis_needs),
         ("consumer", example("consumer"), consumer_needs),
-        ("by-hand", page("by-hand"), "distlock".to_owned()),
-        ("coming-from", page("coming-from"), "distlock\ntokio".to_owned()),
+        ("fencing", page("fencing"), "distlock".to_owned()),
+        ("guards", page("guards"), "distlock\ntokio".to_owned()),
+        ("migrating", page("migrating"), "distlock\ntokio".to_owned()),
         ("jobs", page("jobs"), "distlock\ntokio".to_owned()),
-        ("leader", page("leader"), "distlock\ntokio".to_owned()),
         ("moving a job", example("moving_job"), "distlock\ntokio".to_owned()),
         ("nightly leader", example("nightly_leader"), "distlock\ntokio".to_owned()),
         ("repeated form", example("repeat_submit"), "distlock\ntokio".to_owned()),

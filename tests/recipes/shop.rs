@@ -8,10 +8,11 @@ use distlock::LockClient;
 use testkit::{RedisServer, free_port, http};
 use tokio::net::TcpStream;
 use tokio::process::Command;
+use tower::ServiceExt;
 
 use crate::database::{Cable, Database};
 use crate::instance::until;
-use crate::printed::{cart, fenced, stock};
+use crate::printed::{cart, fenced, stock, transfer};
 
 pub(crate) const IS_SHOP: &str = "DISTLOCK_TEST_IS_SHOP";
 
@@ -61,6 +62,29 @@ async fn each_line_of_an_order_is_a_sale_of_its_own() {
             assert_eq!(answer, is_sold, "{recipe}, SKU {sku_id}");
         }
         assert_eq!(items(&database).await, [99, 99, 0], "{recipe}");
+    }
+}
+
+#[tokio::test]
+async fn transfer_is_made_whole_and_once_or_not_at_all() {
+    let (database, locks) = (Database::as_printed().await, LockClient::in_memory());
+    let app = transfer::routes(database.pool().await);
+    let cents = async |id: i64| {
+        database.number(&format!("SELECT cents FROM accounts WHERE id = {id}")).await
+    };
+
+    for (case, path, status, balances) in [
+        ("a transfer", "a/1/2/300", 200, [700, 300]),
+        ("its retry", "a/1/2/300", 200, [700, 300]),
+        ("too little money, found after the credit", "b/2/1/301", 409, [700, 300]),
+        ("an unknown account, found after the debit", "b/1/3/100", 409, [700, 300]),
+        ("to the same account", "c/1/1/700", 200, [700, 300]),
+        ("the id of a refused transfer", "b/2/1/300", 200, [1000, 0]),
+    ] {
+        let request = http::post(&format!("/transfers/{path}"));
+        let response = locks.scope_default(app.clone().oneshot(request)).await.unwrap();
+        assert_eq!(response.status(), status, "{case}");
+        assert_eq!([cents(1).await, cents(2).await], balances, "{case}");
     }
 }
 

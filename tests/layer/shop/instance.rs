@@ -1,4 +1,4 @@
-//! The page's server, as printed, in a process of its own.
+//! The gRPC server of `examples/recipes/`, in a process of its own.
 
 use std::env;
 use std::fs::{self, File};
@@ -16,7 +16,7 @@ use super::TOKEN;
 mod printed {
     use crate::shop::proto;
 
-    include!("../../recipes/printed/grpc.rs");
+    include!("../../../examples/recipes/grpc_server.rs");
 
     /// Does nothing, unless a test has started this program as the server.
     #[test]

@@ -24,6 +24,9 @@ impl LockGuard {
     /// `within` that time, in this process or another. Nobody else gets the lock meanwhile. If no
     /// caller attaches in time, the lock becomes free.
     ///
+    /// If the rest of the guard's `min_hold` is longer than `within`, the reservation lasts that
+    /// long. A successful `attach` ends that `min_hold`.
+    ///
     /// From the first poll on, every [`HeldLock`](crate::HeldLock) of this lock reports it as lost.
     ///
     /// # Cancel safety
@@ -70,6 +73,10 @@ impl LockGuard {
     /// Detaches the lock again under the value that it was attached from. Use it with a queue that
     /// redelivers a message after a failure: the message stays valid, and nobody gets the lock
     /// between two attempts.
+    ///
+    /// If the worker panics or is killed after `attach`, nothing puts the lock back, and the
+    /// redelivered message gets `Lost`. So after `Lost`, acquire the lock as usual, and check
+    /// whether the work is still to be done.
     ///
     /// # Cancel safety
     ///
