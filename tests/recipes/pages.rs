@@ -42,7 +42,7 @@ fn readmes_show_the_program_that_is_built() {
     assert_eq!(without_comments(&translated), without_comments(&programs.concat()));
 }
 
-// The module `attribute` runs `main`.
+// The module `attribute` runs `main`, and the module `shutdown` runs `run`.
 #[allow(dead_code)]
 pub(crate) mod readme {
     use super::{LockKey, ServiceExt, http};
@@ -70,6 +70,71 @@ pub(crate) mod readme {
         assert_eq!(statuses().await, [423, 423]);
         guard.release().await.unwrap();
         assert_eq!(statuses().await, [200, 200]);
+    }
+}
+
+// The module `attribute` runs `main`.
+#[allow(dead_code)]
+mod shutdown {
+    use std::env::{current_exe, var_os};
+    use std::net::SocketAddr;
+    use std::process::Stdio;
+
+    use ::tokio::net::TcpStream;
+    use ::tokio::process::Command;
+    use rustix::process::{Pid, Signal, kill_process};
+    use testkit::{free_port, http};
+
+    use crate::instance::until;
+
+    include!("printed/attribute.rs");
+    include!("printed/readme.rs");
+
+    const ADDRESS: &str = "DISTLOCK_TEST_README_ADDRESS";
+
+    /// What the printed code sees as tokio. It listens on a free port, since the printed one may be in use.
+    mod tokio {
+        pub(super) use ::tokio::{main, pin, runtime, signal};
+
+        pub(super) mod net {
+            pub(crate) struct TcpListener;
+
+            impl TcpListener {
+                pub(crate) async fn bind(_: &str) -> std::io::Result<::tokio::net::TcpListener> {
+                    let address = std::env::var(super::super::ADDRESS).unwrap();
+                    ::tokio::net::TcpListener::bind(address).await
+                }
+            }
+        }
+    }
+
+    /// Does nothing, unless the next test has started this program as the README's service.
+    #[::tokio::test]
+    async fn child() {
+        if var_os(ADDRESS).is_some() {
+            let locks = LockClient::in_memory();
+            locks.install_default().unwrap();
+            run(&locks).await.unwrap();
+        }
+    }
+
+    #[::tokio::test]
+    async fn service_sells_and_ends_at_sigterm_without_an_error() {
+        let address = SocketAddr::from(([127, 0, 0, 1], free_port()));
+        let mut service = Command::new(current_exe().unwrap())
+            .args(["--exact", "pages::shutdown::child"])
+            .env(ADDRESS, address.to_string())
+            .stdout(Stdio::null())
+            .kill_on_drop(true)
+            .spawn()
+            .unwrap();
+        until("the service listens", async || TcpStream::connect(address).await.is_ok()).await;
+        assert_eq!(http::fetch(address, http::post("/skus/7/buy")).await.unwrap().status, 200);
+
+        let id = service.id().unwrap().try_into().unwrap();
+        kill_process(Pid::from_raw(id).unwrap(), Signal::TERM).unwrap();
+
+        assert!(service.wait().await.unwrap().success());
     }
 }
 
