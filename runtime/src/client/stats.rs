@@ -19,7 +19,7 @@ pub struct ClientStats {
 /// created.
 ///
 /// The name is the key's template or what [`name`](crate::settings::LockOptions::name) sets, as in
-/// [metrics](crate::guide::metrics). Beyond 1000 names, further ones count together as `unnamed`.
+/// [metrics](crate::guide::operating#metrics). Beyond 1000 names, further ones count together as `unnamed`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LockStats {

@@ -41,7 +41,7 @@ impl LockClient {
     /// # What a survey can know
     ///
     /// On Redis, a survey asks every client for its holds and waits in a
-    /// [roll call](crate::guide::operating#what-a-survey-can-know). Other stores have no roll call.
+    /// [roll call](crate::guide::operating#finding-a-stuck-lock). Other stores have no roll call.
     ///
     /// | | with a roll call (Redis) | without |
     /// |---|---|---|

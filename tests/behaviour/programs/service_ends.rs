@@ -1,4 +1,4 @@
-//! The service from which the page about shutting down quotes, ended by SIGTERM.
+//! A service that shuts down through `serve`, ended by SIGTERM.
 
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;

@@ -1,6 +1,6 @@
 //! The rules for bodies, judged from outside of the library.
 //!
-//! The simulator keeps its own record of which code is inside which lock, as `nesting.md` describes
+//! The simulator keeps its own record of which code is inside which lock, as `guards.md` describes
 //! it, and compares that with the store and with the bodies that really run.
 //!
 //! The rule for nested calls is the user's: two bodies on one exclusive key never run together, unless

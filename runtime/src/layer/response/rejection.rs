@@ -105,7 +105,7 @@ impl Rejection {
     /// How long to wait before retrying, if known: an estimate of the time in the queue, and at
     /// most [`LockError::retry_after`], the rest of the holder's lease. If that is unknown, the
     /// estimate is at most the layer's own `lease`, or 10 seconds for
-    /// [locks in files](crate::guide::files).
+    /// [locks in files](crate::guide::stores#files).
     ///
     /// The default response has it in the header `Retry-After`, rounded up to whole seconds, or in
     /// gRPC's `RetryInfo`.
