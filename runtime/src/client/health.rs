@@ -18,8 +18,9 @@ impl LockClient {
     /// begins with `distlock:check:`. In a cluster it takes one on each primary. Unlike a read, this
     /// fails on a server that is read-only or full, or where the user lacks a permission.
     ///
-    /// Returns within the client's `wait`, which counts as 1 second at least and as 30 at most. Its
-    /// locks are named `distlock:check` in metrics.
+    /// Returns within the client's `wait`, which counts as 1 second at least and as 30 at most. If a
+    /// probe calls it, set the probe's timeout above that time. Its locks are named `distlock:check` in
+    /// metrics.
     ///
     /// # Cancel safety
     ///

@@ -15,8 +15,11 @@ use self::rejection::Rejection;
 use crate::error::LockError;
 
 impl Rejection {
-    /// The layer's default response: `application/problem+json` for HTTP, a status for gRPC.
-    /// An HTTP response has the [`LockError`] in its extensions. A gRPC response does not.
+    /// The layer's default response: `application/problem+json` for HTTP, a status for gRPC. An HTTP
+    /// response has the [`LockError`] in its extensions. A gRPC response does not.
+    ///
+    /// The `google.rpc.ErrorInfo` in a gRPC status has the metadata entry `type`, with a value such as
+    /// `urn:distlock:busy`. A status that ends a stream has these details too.
     #[must_use]
     pub fn response(&self) -> Response<Bytes> {
         let description = self.describe();
