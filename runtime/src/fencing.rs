@@ -76,7 +76,9 @@ use std::fmt;
 ///
 /// A token need not be unique. During a [network
 /// partition](crate::guide::outages#network-partitions), two Redis primaries issue tokens
-/// independently, so two holders can have the same token. Their owners tell them apart.
+/// independently, so two holders can have the same token. Their owners tell them apart. A new holder
+/// can also get a lower token than a holder on the other side. The row then refuses one of the two,
+/// which may be the holder on the new primary.
 ///
 /// # When tokens go back
 ///
