@@ -5,9 +5,9 @@
 use distlock::{LockClient, LockErrorKind};
 use testkit::{RedisServer, SentinelSetup, eventually, patient, unique_key};
 use tokio::task::block_in_place;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
-use crate::common::{LONG, LockText, PAST_ONE_LEASE, RENEWED, renews};
+use crate::common::{LONG, LockText, PAST_ONE_LEASE, RENEWED, ms, renews};
 
 async fn connect(url: &str) -> LockClient {
     patient(url).lease(RENEWED).connect().await.unwrap()
@@ -49,6 +49,24 @@ async fn primary_without_replicas_and_most_sentinels_grants_and_renews_nothing()
     locks.on("held").wait(LONG).run(async |_| ()).await.unwrap();
 }
 
+/// By default, a primary frees its replication backlog an hour after it has lost its replicas.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
+async fn primary_grants_nothing_however_long_it_is_cut_off() {
+    let setup = block_in_place(SentinelSetup::start);
+    let primary = setup.wait_for_master(None);
+    primary.run::<()>(&["CONFIG", "SET", "repl-backlog-ttl", "1"]);
+    replicas(&setup).iter().for_each(|replica| replica.kill());
+    (1..3).for_each(|index| setup.kill_sentinel(index));
+    eventually("the backlog is freed", LONG, async || {
+        primary.run::<String>(&["INFO", "replication"]).contains("repl_backlog_active:0")
+    })
+    .await;
+
+    let error = patient(setup.url()).build().unwrap().on("late").try_acquire().await.unwrap_err();
+    assert!(error.to_string().contains("may have been replaced"), "{error}");
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn locks_go_on_with_one_replica_and_no_sentinel() {
@@ -67,6 +85,27 @@ async fn locks_go_on_with_most_sentinels_and_no_replica() {
     replicas(&setup).iter().for_each(|replica| replica.kill());
     setup.kill_sentinel(0);
     assert_locks_go_on(&locks).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
+async fn locks_go_on_without_a_replica_if_the_sentinels_only_end_their_connections() {
+    let setup = block_in_place(SentinelSetup::start);
+    let locks = connect(&setup.url()).await;
+    let guard = locks.on("held").acquire().await.unwrap();
+    renews(&locks, 1).await;
+    replicas(&setup).iter().for_each(|replica| replica.kill());
+
+    for kind in ["normal", "pubsub"] {
+        setup.run_at_sentinels::<usize>(&["CLIENT", "KILL", "TYPE", kind]);
+    }
+
+    let start = Instant::now();
+    while start.elapsed() < PAST_ONE_LEASE {
+        assert!(locks.on(&unique_key("new")).try_acquire().await.unwrap().is_some());
+        sleep(ms(20)).await;
+    }
+    assert!(!guard.is_lost());
 }
 
 /// The name may stand for several sentinels, of which only the one that was reached is down.

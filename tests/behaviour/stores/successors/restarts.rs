@@ -56,6 +56,9 @@ async fn new_client_and_long_idle_client_are_served_immediately() {
     let server = RedisServer::start();
     let idle = patient(server.url()).build().unwrap();
     idle.on("before").run(async |_| ()).await.unwrap();
+    let has_failed = patient(server.url()).connect().await.unwrap();
+    block_in_place(|| server.kill());
+    assert!(has_failed.on("down").try_acquire().await.is_err());
     block_in_place(|| server.restart(Data::Lost));
     assert_serves_a_short_wait(&patient(server.url()).build().unwrap()).await;
 
@@ -65,6 +68,7 @@ async fn new_client_and_long_idle_client_are_served_immediately() {
     })
     .await;
     assert_serves_a_short_wait(&idle).await;
+    assert_serves_a_short_wait(&has_failed).await;
 }
 
 /// A job that runs once a day would otherwise skip that day.
