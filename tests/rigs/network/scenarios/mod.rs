@@ -20,6 +20,7 @@ mod mariadb;
 mod packet_loss;
 mod partitions;
 mod sentinel;
+mod sentinel_silence;
 mod sockets;
 mod zookeeper;
 
@@ -49,9 +50,13 @@ const ALL: &[Scenario] = &[
     scenario("zookeeper_one_name", zookeeper::client_leaves_a_server_that_is_cut_off),
     scenario(
         "sentinel_isolated_primary",
-        partitions::only_replicas_prevent_two_holders::<Sentinel>,
+        partitions::min_replicas_prevents_two_holders_under_sentinel,
     ),
-    scenario("cluster_isolated_primary", partitions::only_replicas_prevent_two_holders::<Cluster>),
+    scenario(
+        "cluster_isolated_primary",
+        partitions::min_replicas_prevents_two_holders_in_a_cluster,
+    ),
+    scenario("sentinel_minority", sentinel_silence::isolated_holder_stops_before_the_failover),
     scenario("cluster_stale_primary", cluster::client_of_one_shard_finds_the_new_primary),
     scenario("redis_late_acquire", sockets::closed_sockets_block_no_key::<Redis>),
     scenario("sentinel_late_acquire", sockets::closed_sockets_block_no_key::<Sentinel>),
@@ -65,6 +70,8 @@ const ALL: &[Scenario] = &[
     scenario("mariadb_refused_certificate", mariadb::refused_certificate_is_retried_slowly),
     scenario("mariadb_max_connect_errors", mariadb::highest_limit_prevents_the_block),
     scenario("cluster_silent_dials", cluster::waiters_poll_while_subscribing_hangs),
+    scenario("sentinel_silent_sentinels", sentinel_silence::locks_go_on_without_sentinels),
+    scenario("sentinel_silent_replicas", sentinel_silence::locks_go_on_without_replicas),
     scenario("sentinel_recreated_alone", sentinel::one_recreated_sentinel_confirms_the_primary),
     scenario("sentinel_recreated_majority", sentinel::recreated_majority_names_another_primary),
     scenario("redis_connection_limit", sockets::cut_leaves_no_dead_connections),

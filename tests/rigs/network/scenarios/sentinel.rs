@@ -73,10 +73,15 @@ pub(super) fn failover_after_an_outage_is_followed(scene: &Scene) {
 }
 
 /// A client has followed a failover, and then reaches only the former primary and its sentinel.
+///
+/// The former primary keeps a replica. Otherwise a client that went back would refuse its grants for
+/// the lack of one, which would hide the mistake.
 pub(super) fn stale_sentinel_leads_nobody_back(scene: &Scene) {
     let store = Sentinel::start(&scene.network);
+    let follower = store.add_replica(&scene.network);
     let hosts = ["stranded", "other"].map(|name| scene.network.host(name));
     let [stranded, other] = hosts.each_ref().map(|host| scene.probing_worker(host, &order(&store)));
+    let follower_cut = scene.network.cut(&[&follower.host], &replica_hosts(&store));
     let (first_cut, promoted) = replace_primary(scene, &store);
     for host in &hosts {
         await_move(scene, host, promoted);
@@ -89,10 +94,12 @@ pub(super) fn stale_sentinel_leads_nobody_back(scene: &Scene) {
     sleep_until(second_cut.began + LEASE + seconds(10));
 
     assert_eq!(store.named_by(0), store.primary().address.to_string(), "the sentinel is stale");
+    assert_eq!(store.servers[0].live_replicas(), 1, "the former primary has a replica");
     let grants = stranded.grants_since(second_cut.began);
     scene.check(grants == 0, &format!("the former primary granted locks: {grants}"));
     scene.heal(second_cut);
     scene.heal(first_cut);
+    scene.heal(follower_cut);
 }
 
 /// Recreated sentinels count their epochs from zero, so they look stale. Refusing one that names

@@ -83,6 +83,13 @@ impl Redis {
         self.ask::<String>("INFO replication").contains("role:master")
     }
 
+    /// How many replicas have acknowledged in the last few seconds. A healthy one does so every second.
+    pub(crate) fn live_replicas(&self) -> usize {
+        let info = self.ask::<String>("INFO replication");
+        let lags = info.split([',', '\r']).filter_map(|field| field.strip_prefix("lag="));
+        lags.filter(|lag| lag.parse::<u64>().unwrap() < 5).count()
+    }
+
     /// Waits until `count` replicas have acknowledged a write.
     pub(crate) fn await_replicas(&self, count: usize) {
         until("the replicas are in sync", || {

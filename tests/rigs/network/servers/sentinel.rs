@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::rc::Rc;
+use std::time::Duration;
 
 use super::{Redis, Replicated, Store, addresses};
 use crate::clock::until;
@@ -37,6 +38,27 @@ impl Sentinel {
         let hosts = self.servers[..count].iter().map(|server| Rc::clone(&server.host));
         let start = |host| Redis::launch(host, "sentinel", &settings, &["--sentinel"]);
         self.sentinels = hosts.map(start).collect();
+    }
+
+    /// Sets `down-after-milliseconds`: for how long the primary must be silent before it is replaced.
+    pub(crate) fn set_down_after(&self, time: Duration) {
+        let command = format!("SENTINEL SET locks down-after-milliseconds {}", time.as_millis());
+        for sentinel in &self.sentinels {
+            sentinel.ask::<()>(&command);
+        }
+    }
+
+    /// Adds a third replica, on a host without a sentinel. It is never promoted.
+    ///
+    /// A primary that is cut off together with this replica looks healthy to its clients.
+    pub(crate) fn add_replica(&self, network: &Network) -> Redis {
+        let settings = format!("replicaof {} 6379\nreplica-priority 0", self.primary().address);
+        let replica = Redis::server(network.host("replica"), &settings);
+        self.servers[0].await_replicas(3);
+        until("the sentinels know the third replica", || {
+            self.sentinels.iter().all(|sentinel| state_of(sentinel)["num-slaves"] == "3")
+        });
+        replica
     }
 
     /// The address of the primary, according to the sentinel with this index.
