@@ -123,6 +123,14 @@ fn hold_does_not_begin_with_the_longer_lease_of_another_waiter() {
     }
 }
 
+/// Without the client's pause, each of these runs has two holders after Redis has restarted.
+#[test]
+fn no_function_begins_beside_a_holder_from_before_a_restart() {
+    for run in [38, 83, 434, 443, 614].map(|seed| Run::new(seed, StoreKind::Redis)) {
+        assert!(run.play().breach.is_none(), "{}", run.explain());
+    }
+}
+
 #[test]
 fn a_seed_repeats_exactly_also_on_another_thread() {
     for store in [StoreKind::Memory, StoreKind::Redis] {

@@ -49,6 +49,10 @@ pub(crate) fn expect_cause_of_wait<T>(
 ) {
     let sim = sim();
     let thread = sim.tasks.running().expect("a user runs");
+    if let Err(error) = outcome {
+        let text = || format!("a try-lock does not wait for the end of the pause: {error}");
+        sim.require(!wait.is_zero() || !is_pause(error), Rule::Restart, text);
+    }
     let has_waited =
         !wait.is_zero() && sim.now() + ms(1) >= begun_at + sim.plan.on_client_clock(wait);
     let had_no_time = wait < sim.plan.grace() || sim.tasks.paused_until(thread) > begun_at;
@@ -68,7 +72,14 @@ fn has_backend_cause(error: &LockError, process: usize, begun_at: Duration) -> b
         return faults.has_fault() || sim.judge.borrow().was_taken_since(error.key(), begun_at);
     }
     let recently = sim.faults.before(&sim.plan, process, sim.now());
+    if is_pause(error) {
+        return recently.has(|fault| fault == Fault::Pause);
+    }
     if is_outage(error) { recently.has(Fault::breaks_link) } else { recently.has(hits_link) }
+}
+
+fn is_pause(error: &LockError) -> bool {
+    error.to_string().contains("has just restarted")
 }
 
 fn is_outage(error: &LockError) -> bool {

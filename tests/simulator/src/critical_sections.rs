@@ -116,6 +116,7 @@ impl Turn {
         });
         expect_in_store(key, &self.owners.borrow());
         settling::expect_no_statement(key);
+        sim.restarts.expect_no_earlier_holder(self.process, key, &self.owners.borrow());
         sim.judge.borrow_mut().check(&sim);
         let counts = |turn: &Self| turn.has_begun() && (turn.is_reentry() || !turn.is_ousted.get());
         let others = self.rivals().into_iter().filter(|rival| counts(rival)).count();

@@ -39,6 +39,7 @@ pub(crate) async fn lead(process: usize) {
     let terms = Cell::new(0);
     let led = leader.lease(sim.dice.pick(&sim.plan.leases)).run(async |term| {
         note!("leads as {}", term.owner());
+        sim.restarts.expect_no_earlier_holder(process, LEADER, &[term.owner().into()]);
         sim.judge.borrow_mut().bodies += 1;
         take_token(&term).await;
         use_lock(&term).await;
@@ -84,12 +85,17 @@ pub(crate) async fn serve_ticks(process: usize, ticks: Rc<Ticks>) {
         note!("runs the tick of {at:?}");
         sim.judge.borrow_mut().bodies += 1;
         let is_first = ticks.begun.borrow_mut().insert(at);
-        sim.require(is_first, Rule::Ticks, || format!("the tick of {at:?} runs twice"));
+        // A restart loses the claim that marks a tick as done.
+        let is_forgotten = sim.restarts.has_struck_since(at);
+        sim.require(is_first || is_forgotten, Rule::Ticks, || {
+            format!("the tick of {at:?} runs twice")
+        });
         let is_wanted = ticks.drains.borrow().get(&process).is_none_or(|drain| at <= *drain);
         sim.require(is_wanted, Rule::Ticks, || {
             format!("the tick of {at:?} is claimed after the drain")
         });
         settling::expect_no_statement(JOB);
+        sim.restarts.expect_no_earlier_holder(process, JOB, &[tick.owner().into()]);
         let mut statement = Statement::new(process, &[JOB], vec![JOB], &tick);
         statement.note_poll();
         sleep(sim.plan.time(&sim.dice, LONGEST_WORK)).await;

@@ -28,6 +28,7 @@ mod nesting;
 mod network;
 mod plan;
 mod release_order;
+mod restarts;
 mod settling;
 mod socket;
 mod steps;
@@ -135,6 +136,12 @@ impl Run {
     /// of the seed's bits decides, because its last digits decide on long leases.
     pub(crate) fn confirms_early(&self) -> bool {
         self.store == StoreKind::Redis && self.seed.count_ones().is_multiple_of(2)
+    }
+
+    /// Whether Redis restarts without its data. The seed's number decides, so that the other seeds draw
+    /// the same numbers as without this fault.
+    pub(crate) fn restarts(&self) -> bool {
+        self.store == StoreKind::Redis && self.scenario == Scenario::Mix && self.seed % 9 == 2
     }
 
     /// Whether Redis sends no notifications, so that waiters poll.

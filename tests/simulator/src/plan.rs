@@ -36,6 +36,8 @@ pub(crate) struct Plan {
     pub(crate) confirms_early: bool,
     /// Whether the store sends no notifications.
     pub(crate) polls: bool,
+    /// Whether the store [restarts](crate::restarts), besides the other faults.
+    pub(crate) restarts: bool,
 }
 
 /// A part of the API.
@@ -133,6 +135,7 @@ impl Plan {
             renews_often,
             confirms_early,
             polls: run.polls(),
+            restarts: run.restarts(),
         };
         if seed % 20 == 9 {
             return plan.with_waiters_behind_min_hold();

@@ -20,6 +20,7 @@ use crate::judge::{Rule, limit_of};
 use crate::long_leases::{self, LongHolds};
 use crate::nesting;
 use crate::plan::{Feature, ms};
+use crate::restarts;
 use crate::steps::{expect_cause_in, maybe_drop, take_token, use_lock};
 use crate::tasks::Thread;
 use crate::world::{note, sim};
@@ -79,6 +80,9 @@ pub(crate) async fn direct() {
         if plan.has(Feature::Jobs) {
             spawn_duty(duties::serve_ticks(process, Rc::clone(&ticks)).boxed_local());
         }
+    }
+    if plan.restarts {
+        sim.tasks.spawn(None, restarts::strike());
     }
     while living().any(|process| sim.has_users(process)) && sim.now() < plan.longest_run() {
         sleep(plan.pace.max(ms(200))).await;
@@ -252,7 +256,7 @@ async fn force_unlock(client: &LockClient) {
     let key = sim.dice.pick(&KEYS[..sim.plan.keys]);
     note!("unlocks {key} by force");
     // After a fault its requests may arrive at any time.
-    let lasts = if sim.plan.faults.is_empty() {
+    let lasts = if sim.plan.faults.is_empty() && !sim.plan.restarts {
         sim.plan.claim + sim.plan.grace()
     } else {
         sim.plan.longest_run()

@@ -24,6 +24,7 @@ use crate::liveness::failed_waiter;
 use crate::network::Network;
 use crate::plan::{Dice, Plan};
 use crate::release_order::ReleaseOrder;
+use crate::restarts::Restarts;
 use crate::store::Store;
 use crate::tasks::{Tasks, Thread};
 use crate::{Breach, Report, Run, Scenario, line, socket, users};
@@ -34,6 +35,7 @@ pub(crate) struct Simulation {
     pub(crate) tasks: Tasks,
     pub(crate) network: Network,
     pub(crate) faults: Faults,
+    pub(crate) restarts: Restarts,
     pub(crate) store: RefCell<Store>,
     pub(crate) judge: RefCell<Judge>,
     /// The client of each process, until the end.
@@ -90,6 +92,7 @@ impl Simulation {
             tasks: Tasks::default(),
             network: Network::default(),
             faults: Faults::default(),
+            restarts: Restarts::default(),
             store: RefCell::new(Store::new(run)),
             judge: RefCell::new(Judge::new(&plan)),
             clients: RefCell::default(),
