@@ -5,7 +5,7 @@ use tokio::task::block_in_place;
 use tokio::time::sleep;
 
 use super::{forget, hold, overlaps};
-use crate::common::ms;
+use crate::common::{LockText, ms};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
@@ -59,6 +59,21 @@ async fn holders_stop_before_a_restarted_cluster_node_grants_their_locks() {
     let restart = async { block_in_place(|| cluster.server(0).restart(Data::Kept)) };
 
     assert_eq!(tokio::join!(overlaps(&rival, &holders), restart).0, 0);
+}
+
+/// The failover is long over, and the node that has just started only redirects.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
+async fn idle_client_is_served_while_its_former_primary_in_a_cluster_returns_as_a_replica() {
+    let cluster = block_in_place(|| Cluster::planned(Plan { replicas: true, ..Plan::default() }));
+    let (key, idle) = (cluster.key_at(0, "idle"), patient(cluster.url()).build().unwrap());
+    idle.on(&key).run(async |_| ()).await.unwrap();
+    block_in_place(|| {
+        cluster.depose(0);
+        cluster.server(0).restart(Data::Kept);
+    });
+
+    idle.on(&key).wait(ms(1_900)).run(async |_| ()).await.unwrap();
 }
 
 /// As behind HAProxy, or the host name of a managed service. The successor has been running for long.
