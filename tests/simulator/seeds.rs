@@ -131,6 +131,16 @@ fn no_function_begins_beside_a_holder_from_before_a_restart() {
     }
 }
 
+/// In these runs, a `max_hold` or a shutdown stops a helper task that waits in a locked call.
+#[test]
+fn key_may_stay_locked_after_a_helper_is_stopped_in_a_call() {
+    for run in
+        [Run::new(1_914_749_775, StoreKind::Redis), Run::new(1_914_748_079, StoreKind::Memory)]
+    {
+        assert!(run.play().breach.is_none(), "{}", run.explain());
+    }
+}
+
 #[test]
 fn a_seed_repeats_exactly_also_on_another_thread() {
     for store in [StoreKind::Memory, StoreKind::Redis] {

@@ -14,6 +14,7 @@ use crate::causes::expect_cause;
 use crate::critical_sections::Chain;
 use crate::judge::Rule;
 use crate::plan::Feature;
+use crate::settling::Statement;
 use crate::steps::maybe_drop;
 use crate::world::{note, sim};
 
@@ -72,7 +73,10 @@ pub(crate) fn spawn_helper(call: &Rc<Call>, client: &LockClient, held: &HeldLock
         let _locks = locks;
         accepted_work(&call, &client, &held, &chain).await;
         if sim().dice.one_in(2) {
+            // The library cannot see that a helper which is stopped here has nothing in flight.
+            let statement = Statement::new(process, &[], chain.exclusive_keys(), &held);
             call_inside(process, &client, &chain).await;
+            statement.complete();
         }
     });
     sim().spawn_user(process, helper.map(move |outcome| expect_lock_was_kept(&outcome, begun_at)));
