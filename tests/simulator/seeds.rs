@@ -141,6 +141,14 @@ fn key_may_stay_locked_after_a_helper_is_stopped_in_a_call() {
     }
 }
 
+/// In this run, a tick is cut off just after the last user has ended.
+#[test]
+fn key_of_a_tick_that_is_cut_off_last_is_freed() {
+    let run = Run::new(1_914_744_828, StoreKind::Redis);
+
+    assert!(run.play().breach.is_none(), "{}", run.explain());
+}
+
 #[test]
 fn a_seed_repeats_exactly_also_on_another_thread() {
     for store in [StoreKind::Memory, StoreKind::Redis] {

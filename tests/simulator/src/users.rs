@@ -346,8 +346,8 @@ async fn expect_nothing_left() {
     let sim = sim();
     let plan = &sim.plan;
     let keys = || KEYS[..plan.keys].iter().chain(&[JOB, LEADER]).copied();
-    let kept_until = keys().map(|key| sim.judge.borrow_mut().key(key).kept_until).max();
-    let mut end = kept_until.unwrap_or_default().max(sim.now()) + plan.grace() * 2;
+    let kept_until = || keys().map(|key| sim.judge.borrow_mut().key(key).kept_until).max();
+    let mut end = kept_until().unwrap_or_default().max(sim.now()) + plan.grace() * 2;
     if !sim.faults.is_calm() {
         // A place in a queue lasts for 15 s. A tick's claim is released until it has ended.
         let claim = if plan.has(Feature::Jobs) { ms(320_000) } else { Duration::ZERO };
@@ -356,6 +356,11 @@ async fn expect_nothing_left() {
     }
     note!("all users are done");
     sleep(end - sim.now()).await;
+    // The last tick of a job may have been cut off after `end` was chosen.
+    let settled_at = kept_until().unwrap_or_default() + plan.grace() * 2;
+    if settled_at > end {
+        sleep(settled_at.saturating_sub(sim.now())).await;
+    }
     for key in keys() {
         let store = sim.store.borrow();
         let (holders, has_queue) = (store.holders(key, sim.now()), store.has_queue(key, sim.now()));
