@@ -149,6 +149,14 @@ fn key_of_a_tick_that_is_cut_off_last_is_freed() {
     assert!(run.play().breach.is_none(), "{}", run.explain());
 }
 
+/// In this run, the work in a guard's scope is dropped while a nested call waits for another key.
+#[test]
+fn nested_call_that_has_entered_a_key_may_begin_after_its_caller_is_cut_off() {
+    let run = Run::new(1_914_743_751, StoreKind::Memory);
+
+    assert!(run.play().breach.is_none(), "{}", run.explain());
+}
+
 #[test]
 fn a_seed_repeats_exactly_also_on_another_thread() {
     for store in [StoreKind::Memory, StoreKind::Redis] {

@@ -37,6 +37,10 @@ pub(crate) struct Turn {
     /// Whether the store has lost its lock, which lets others in.
     pub(crate) is_ousted: Cell<bool>,
     has_met_a_rival: Cell<bool>,
+    /// How many keys its call has.
+    key_count: usize,
+    /// Until then, a statement may take effect that its function must wait for.
+    statement_until: Cell<Duration>,
 }
 
 /// The locks around some code, the innermost one last. It keeps none of them.
@@ -68,8 +72,14 @@ pub(crate) struct Local<'a> {
 }
 
 impl Turn {
-    /// The turn that a call inside of `chain` asks for.
-    pub(crate) fn new(process: usize, key: &'static str, limit: u32, chain: &Chain) -> Rc<Self> {
+    /// The turn that a call inside of `chain` asks for, at one of its `key_count` keys.
+    pub(crate) fn new(
+        process: usize,
+        key: &'static str,
+        key_count: usize,
+        limit: u32,
+        chain: &Chain,
+    ) -> Rc<Self> {
         let outer = chain.find(key).cloned();
         let turn = Rc::new(Self {
             process,
@@ -81,6 +91,8 @@ impl Turn {
             owners: RefCell::default(),
             is_ousted: Cell::new(false),
             has_met_a_rival: Cell::new(false),
+            key_count,
+            statement_until: Cell::new(sim().judge.borrow_mut().key(key).statement_until),
         });
         for rival in turn.rivals() {
             rival.has_met_a_rival.set(true);
@@ -105,6 +117,20 @@ impl Turn {
         !self.owners.borrow().is_empty()
     }
 
+    /// Takes note that a function of `process` was cut off under this key, with a statement in flight.
+    ///
+    /// A nested call may have entered this key already, and wait only for its other keys. It would have
+    /// begun beside that function, so it need not wait for the statement either.
+    pub(crate) fn see_statement(&self, process: usize, lands_at: Duration) {
+        let may_have_entered = self.is_reentry()
+            && self.process == process
+            && self.key_count > 1
+            && !self.rivals().iter().any(|rival| rival.has_begun());
+        if !may_have_entered {
+            self.statement_until.set(self.statement_until.get().max(lands_at));
+        }
+    }
+
     /// Counts the bodies, now that this one begins under `held`.
     pub(crate) fn begin(&self, held: &HeldLock) {
         let (sim, key) = (sim(), self.key);
@@ -115,7 +141,7 @@ impl Turn {
             sim.judge.borrow().owners(self.process, key).cloned().collect()
         });
         expect_in_store(key, &self.owners.borrow());
-        settling::expect_no_statement(key);
+        settling::expect_no_statement(key, self.statement_until.get());
         sim.restarts.expect_no_earlier_holder(self.process, key, &self.owners.borrow());
         sim.judge.borrow_mut().check(&sim);
         let counts = |turn: &Self| turn.has_begun() && (turn.is_reentry() || !turn.is_ousted.get());

@@ -94,7 +94,8 @@ pub(crate) async fn serve_ticks(process: usize, ticks: Rc<Ticks>) {
         sim.require(is_wanted, Rule::Ticks, || {
             format!("the tick of {at:?} is claimed after the drain")
         });
-        settling::expect_no_statement(JOB);
+        let statement_until = sim.judge.borrow_mut().key(JOB).statement_until;
+        settling::expect_no_statement(JOB, statement_until);
         sim.restarts.expect_no_earlier_holder(process, JOB, &[tick.owner().into()]);
         let mut statement = Statement::new(process, &[JOB], vec![JOB], &tick);
         statement.note_poll();

@@ -62,21 +62,25 @@ impl Drop for Statement<'_> {
         let age = sim.plan.on_client_clock(now - self.begun_at);
         let lands_at = now + (age * 3).clamp(SHORTEST, LONGEST_FOR_AGE);
         let lands_at = lands_at.min(self.valid_until).saturating_sub(ms(1));
+        let mut turns = Vec::new();
         for key in &self.keys {
             note!("a statement under {key} takes effect at {}", lands_at.as_millis());
             let key = judge.key(key);
             key.statement_until = key.statement_until.max(lands_at);
+            turns.extend(key.living_turns());
         }
+        drop(judge);
+        turns.iter().for_each(|turn| turn.see_statement(self.process, lands_at));
     }
 }
 
-/// A function begins under `key`. Whoever takes or detaches a lock on purpose decides that by themselves.
-pub(crate) fn expect_no_statement(name: &str) {
+/// A function begins under the key `name`, and had to wait `until` a statement has taken effect.
+/// Whoever takes or detaches a lock on purpose decides that by themselves.
+pub(crate) fn expect_no_statement(name: &str, until: Duration) {
     let sim = sim();
     let mut judge = sim.judge.borrow_mut();
     let is_taken = judge.has_taken(Some(name));
     let key = judge.key(name);
-    let until = key.statement_until;
     sim.require(until <= sim.now() || is_taken || key.was_detached, Rule::Settling, || {
         format!("a function begins under {name}, and a statement takes effect at {until:?}")
     });

@@ -241,7 +241,7 @@ async fn attach(process: usize, client: &LockClient, mut message: Message, queue
     note!("has attached as {}", guard.owner());
     sim.judge.borrow_mut().bodies += 1;
     let key = KEYS.into_iter().find(|key| *key == guard.key()).expect("a key of the plan");
-    let turn = Turn::new(process, key, limit_of(guard.owner()), &Chain::default());
+    let turn = Turn::new(process, key, 1, limit_of(guard.owner()), &Chain::default());
     turn.begin(&guard);
     if sim.plan.has(Feature::Fencing) && limit_of(guard.owner()) == 1 {
         take_token(&guard).await;
