@@ -157,6 +157,14 @@ fn nested_call_that_has_entered_a_key_may_begin_after_its_caller_is_cut_off() {
     assert!(run.play().breach.is_none(), "{}", run.explain());
 }
 
+/// In this run, a holder hands over a lock that was freed by force before the waiter's call began.
+#[test]
+fn hand_over_of_a_lock_that_was_freed_by_force_may_fail_the_waiter() {
+    let run = Run::new(1_914_754_450, StoreKind::Redis);
+
+    assert!(run.play().breach.is_none(), "{}", run.explain());
+}
+
 #[test]
 fn a_seed_repeats_exactly_also_on_another_thread() {
     for store in [StoreKind::Memory, StoreKind::Redis] {

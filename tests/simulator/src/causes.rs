@@ -69,7 +69,13 @@ fn has_backend_cause(error: &LockError, process: usize, begun_at: Duration) -> b
     if text.contains("lease too short") || text.contains("gone before") {
         // The call has had to give up a grant. It reports that, however long it has waited afterwards.
         let faults = sim.faults.during(&sim.plan, process, begun_at..=sim.now());
-        return faults.has_fault() || sim.judge.borrow().was_taken_since(error.key(), begun_at);
+        let judge = sim.judge.borrow();
+        // A holder that has not noticed its loss may hand its lock over to a call that began later.
+        let was_handed_over = text.contains("gone before")
+            && error.key().is_some_and(|key| judge.has_ended_taken_hold(process, key, begun_at));
+        return faults.has_fault()
+            || judge.was_taken_since(error.key(), begun_at)
+            || was_handed_over;
     }
     let recently = sim.faults.before(&sim.plan, process, sim.now());
     if is_pause(error) {
