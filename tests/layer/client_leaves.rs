@@ -1,22 +1,27 @@
 //! Over real sockets: clients that leave, transfers that are cut off, a handler that calls itself.
 
 use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use axum::Router;
 use axum::body::Body;
 use axum::middleware::{Next, from_fn};
 use axum::response::Response;
-use axum::routing::post as on_post;
+use axum::routing::{any, post as on_post};
 use bytes::Bytes;
 use distlock::layer::{FinishLayer, Hold, LockLayer};
-use distlock::{HeldLock, LockClient};
+use distlock::{HeldLock, LockClient, lock_key};
+use futures_util::stream;
 use http::StatusCode;
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use testkit::http::{Connection, Version, fetch, serve};
 use testkit::{RedisServer, Store, eventually, unique_key};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_stream::StreamExt;
+use tower::ServiceExt;
 
 use crate::kit::{Door, QUEUED, SOON, freed, grpc, holds, post};
 
@@ -111,6 +116,45 @@ async fn client_that_leaves_in_mid_body_frees_the_lock() {
     }
 }
 
+/// Begins a response whose stream sends a write that takes effect after 200 ms, and hangs up on it.
+/// Returns how many writes the next holder sees, and how long it has waited.
+async fn hang_up_on_a_stream(request: http::Request<Body>) -> (u32, Duration) {
+    let (client, sold) = (LockClient::in_memory(), Arc::new(AtomicU32::new(0)));
+    let database = Arc::clone(&sold);
+    let handler = async move || {
+        Body::from_stream(stream::once(tokio::spawn(async move {
+            sleep(Duration::from_millis(200)).await;
+            database.fetch_add(1, Ordering::SeqCst).to_string()
+        })))
+    };
+    let layer = LockLayer::new(&client, "stock").hold(Hold::UntilBodyEnd);
+    let app = Router::new().route("/", any(handler).route_layer(layer));
+    let mut body = app.oneshot(request).await.unwrap().into_body();
+    timeout(Duration::from_millis(10), body.frame()).await.unwrap_err();
+
+    drop(body);
+
+    let left_at = Instant::now();
+    let read = async |_| (sold.load(Ordering::SeqCst), left_at.elapsed());
+    client.lock(lock_key!("stock")).run(read).await.unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn next_holder_sees_the_write_of_a_stream_whose_client_left() {
+    for request in [post("/"), grpc("/")] {
+        let (sold, waited) = hang_up_on_a_stream(request).await;
+
+        assert!(sold == 1 && waited < Duration::from_millis(2_100), "{sold} after {waited:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn download_whose_client_left_can_resume_immediately() {
+    let (_, waited) = hang_up_on_a_stream(http::Request::new(Body::empty())).await;
+
+    assert_eq!(waited, Duration::ZERO);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lock_lost_in_mid_body_never_looks_like_a_clean_end() {
     let (store, key) = (Store::redis(), unique_key("layer"));
@@ -149,8 +193,8 @@ async fn handler_that_calls_its_own_route_is_refused_as_a_likely_deadlock() {
         response
     });
     // The server calls itself: the second request does not inherit the first request's lock.
-    let address = std::sync::Arc::new(std::sync::OnceLock::new());
-    let own = std::sync::Arc::clone(&address);
+    let address = Arc::new(std::sync::OnceLock::new());
+    let own = Arc::clone(&address);
     let handler = move |_: HeldLock| async move {
         let inner = fetch(*own.get().unwrap(), post("/")).await.unwrap();
         format!("{}: {}", inner.status, inner.text())

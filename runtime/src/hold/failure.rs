@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::caller::Caller;
 use super::history::CallHistory;
 use super::refusal::{Refusal, Verdict};
-use crate::backend::Expiry;
+use crate::backend::{Expiry, contender_of};
 use crate::error::{LockError, LockErrorKind};
 use crate::observe::overload::Unserved;
 use crate::observe::telemetry;
@@ -24,6 +24,10 @@ impl Caller {
             // table. If the release finished between two reads, a released owner would look like a holder.
             report.is_given_up =
                 report.owner.as_ref().is_some_and(|it| table.releases.gives_up(it));
+            report.is_lingering = report
+                .owner
+                .as_ref()
+                .is_some_and(|it| table.releases.is_lingering(contender_of(it)));
             report
         });
         let verdict = refusal.verdict(client, key, &mut report, &self.history, call);

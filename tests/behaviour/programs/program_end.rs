@@ -10,9 +10,9 @@ use std::process::exit;
 use distlock::LockClient;
 use testkit::{Cluster, Orders, Process, RedisServer, eventually, patient, unique_key};
 use tokio::runtime::{Builder, Runtime};
-use tokio::sync::Barrier;
+use tokio::sync::{Barrier, Notify};
 
-use crate::common::{LONG, LockText, SOON, ms};
+use crate::common::{LONG, LockText, SOON, WOKEN, ms, queued_at, unpolled};
 
 /// How the child lets go of its locks.
 const WAYS: &[&str] = &[
@@ -95,6 +95,44 @@ async fn locks_on_a_quorum_are_free_immediately() {
     let nodes: Vec<_> = (0..3).map(|_| RedisServer::start()).collect();
     let hosts: Vec<_> = nodes.iter().map(|node| node.address().to_string()).collect();
     all_ways(&format!("redlock://{}/", hosts.join(",")), &nodes.iter().collect::<Vec<_>>()).await;
+}
+
+/// The `main` of a child whose locked function is dropped on an order, as by Ctrl-C. In a normal test run it
+/// returns at once.
+#[test]
+fn interrupted_child() {
+    let Some(orders) = Orders::given() else { return };
+    let client = patient(orders.text("url")).lease(LONG).wait(LONG).build().unwrap();
+    let runtime = Builder::new_current_thread().enable_all().build().unwrap();
+    runtime.block_on(async {
+        let is_interrupted = Notify::new();
+        let work = client.on(&orders.text("key")).run(async |_| {
+            orders.next_word();
+            is_interrupted.notify_one();
+            std::future::pending::<()>().await;
+        });
+        tokio::select! {
+            () = is_interrupted.notified() => {}
+            ended = work => panic!("the call has ended: {ended:?}"),
+        }
+    });
+    orders.freeze();
+}
+
+/// The standby last saw a lease of a minute, and does not poll.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn standby_runs_as_soon_as_the_key_of_an_interrupted_program_is_free() {
+    let (server, key) = (RedisServer::start(), unique_key("standby"));
+    let orders = [("url", server.url()), ("key", key.clone())];
+    let mut child = Process::start("programs::program_end::interrupted_child", &orders);
+    eventually("the child holds the key", LONG, async || server.run(&["EXISTS", &key])).await;
+    let standby = unpolled(patient(server.url())).on(&key).wait(LONG).run(async |_| ());
+    let standby = tokio::spawn(standby);
+    queued_at(&server, &key, 1).await;
+
+    child.tell("Ctrl-C");
+
+    tokio::time::timeout(WOKEN, standby).await.unwrap().unwrap().unwrap();
 }
 
 /// The `main` of a child that builds a client, forks, and makes a blocking call in the fork. In a

@@ -9,9 +9,11 @@ use std::time::Duration;
 use distlock::settings::LockClientBuilder;
 use distlock::testing::MemoryStore;
 use distlock::{HeldLock, LockClient, LockErrorKind};
+use futures_util::future::join_all;
 use redis::AsyncCommands;
-use testkit::{Data, RedisServer, eventually, unique_key};
-use tokio::sync::watch;
+use testkit::scripts::{RENEW, call_of};
+use testkit::{Data, Gate, Proxy, RedisServer, eventually, unique_key};
+use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -100,6 +102,39 @@ async fn node_that_is_refused_or_frozen_delays_nobody() {
         }
     }
     nodes.are_empty(SOON).await;
+}
+
+/// On a quorum, a renewal that arrives after its function was dropped gives the key a whole lease again.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn late_renewal_does_not_keep_the_key_of_a_dropped_function_for_a_lease() {
+    let nodes = Nodes::start(3);
+    let proxies: Vec<_> = nodes.0.iter().map(|node| Proxy::start(node.address())).collect();
+    let hosts: Vec<_> = proxies.iter().map(|proxy| proxy.address().to_string()).collect();
+    let client = nodes.builder().url(format!("redlock://{}/", hosts.join(",")));
+    let client = client.response_timeout(LONG).lease(LONG).__renew_often().build().unwrap();
+    let hold_next_renewal = |proxy: &Proxy| proxy.hold_next_request(&call_of(RENEW));
+    let (has_begun, begun) = oneshot::channel();
+    let mut call = Box::pin(client.on("stock").wait(LONG).run(async |_| {
+        has_begun.send(()).unwrap();
+        std::future::pending::<()>().await;
+    }));
+    let late_renewals = async {
+        begun.await.unwrap();
+        let gates: Vec<_> = proxies.iter().map(hold_next_renewal).collect();
+        join_all(gates.iter().map(Gate::reached)).await;
+        gates
+    };
+    let gates = tokio::select! {
+        gates = late_renewals => gates,
+        ended = &mut call => panic!("the call has ended: {ended:?}"),
+    };
+
+    drop(call);
+    let is_short = |node: &RedisServer| node.run::<i64>(&["PTTL", "stock"]) < 5_000;
+    eventually("the key is left to expire", SOON, async || nodes.0.iter().all(is_short)).await;
+    gates.iter().for_each(Gate::open);
+
+    nodes.client().on("stock").wait(WOKEN).run(async |_| ()).await.unwrap();
 }
 
 /// A renewal writes the owner again on a node that lost it, so the hold outlasts one such node after the

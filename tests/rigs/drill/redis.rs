@@ -75,10 +75,7 @@ impl Redis {
                 let missing = MISSING_RIGHTS[fault.form % MISSING_RIGHTS.len()];
                 self.ask::<()>(&[&["ACL", "SETUSER", "app"][..], missing].concat())?;
             }
-            Kind::ClockBack => {
-                self.set_clock(-HOUR);
-                self.ask::<()>(&["EVAL", EXPIRE_RESTING_KEYS, "0", &HOUR.to_string()])?;
-            }
+            Kind::ClockBack => self.set_clock(-HOUR),
             Kind::ClockForward => self.set_clock(milliseconds(fault.delay / 2)),
             Kind::ClockJump => {
                 self.clock_catches_up();
@@ -177,15 +174,6 @@ const MISSING_RIGHTS: &[&[&str]] = &[
     &["resetkeys", "~drill:*"],
     &["-@all"],
 ];
-/// Takes the step of the clock off each key that was left to expire after its function was dropped. Like the
-/// key of a dead holder, it would stay for that much longer. The third digit of its owner's id has the mark.
-const EXPIRE_RESTING_KEYS: &str = "
-    for _, key in ipairs(redis.call('KEYS', 'drill:*')) do
-        local owner, ttl = redis.pcall('GET', key), redis.call('PTTL', key)
-        if type(owner) == 'string' and owner:find('/d1[4-7]%x+$') and ttl > ARGV[1] / 2 then
-            redis.call('PEXPIRE', key, math.max(1, ttl - ARGV[1]))
-        end
-    end";
 const HOUR: i64 = 3_600_000;
 /// The TTL that the library gives the keys of a queue: its `Pace::KEEP_PLACE`.
 const QUEUE_TTL: Duration = Duration::from_secs(15);
