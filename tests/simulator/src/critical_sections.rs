@@ -15,7 +15,7 @@ use std::time::Duration;
 use distlock::{HeldLock, LockClient, LockKey};
 
 use crate::judge::Rule;
-use crate::settling;
+use crate::settling::{self, Landing};
 use crate::tasks::Thread;
 use crate::world::sim;
 
@@ -39,8 +39,8 @@ pub(crate) struct Turn {
     has_met_a_rival: Cell<bool>,
     /// How many keys its call has.
     key_count: usize,
-    /// Until then, a statement may take effect that its function must wait for.
-    statement_until: Cell<Duration>,
+    /// Of the statements that its function must wait for.
+    landing: Cell<Landing>,
 }
 
 /// The locks around some code, the innermost one last. It keeps none of them.
@@ -92,7 +92,7 @@ impl Turn {
             is_ousted: Cell::new(false),
             has_met_a_rival: Cell::new(false),
             key_count,
-            statement_until: Cell::new(sim().judge.borrow_mut().key(key).statement_until),
+            landing: Cell::new(sim().judge.borrow_mut().key(key).landing),
         });
         for rival in turn.rivals() {
             rival.has_met_a_rival.set(true);
@@ -121,13 +121,13 @@ impl Turn {
     ///
     /// A nested call may have entered this key already, and wait only for its other keys. It would have
     /// begun beside that function, so it need not wait for the statement either.
-    pub(crate) fn see_statement(&self, process: usize, lands_at: Duration) {
+    pub(crate) fn see_statement(&self, process: usize, landing: Landing) {
         let may_have_entered = self.is_reentry()
             && self.process == process
             && self.key_count > 1
             && !self.rivals().iter().any(|rival| rival.has_begun());
         if !may_have_entered {
-            self.statement_until.set(self.statement_until.get().max(lands_at));
+            self.landing.set(self.landing.get().max(landing));
         }
     }
 
@@ -141,7 +141,9 @@ impl Turn {
             sim.judge.borrow().owners(self.process, key).cloned().collect()
         });
         expect_in_store(key, &self.owners.borrow());
-        settling::expect_no_statement(key, self.statement_until.get());
+        let Landing { for_holders, for_nested_calls } = self.landing.get();
+        let lands_at = if self.is_reentry() { for_nested_calls } else { for_holders };
+        settling::expect_no_statement(key, lands_at);
         sim.restarts.expect_no_earlier_holder(self.process, key, &self.owners.borrow());
         sim.judge.borrow_mut().check(&sim);
         let counts = |turn: &Self| turn.has_begun() && (turn.is_reentry() || !turn.is_ousted.get());

@@ -94,10 +94,10 @@ pub(crate) async fn serve_ticks(process: usize, ticks: Rc<Ticks>) {
         sim.require(is_wanted, Rule::Ticks, || {
             format!("the tick of {at:?} is claimed after the drain")
         });
-        let statement_until = sim.judge.borrow_mut().key(JOB).statement_until;
-        settling::expect_no_statement(JOB, statement_until);
+        let lands_at = sim.judge.borrow_mut().key(JOB).landing.for_holders;
+        settling::expect_no_statement(JOB, lands_at);
         sim.restarts.expect_no_earlier_holder(process, JOB, &[tick.owner().into()]);
-        let mut statement = Statement::new(process, &[JOB], vec![JOB], &tick);
+        let mut statement = Statement::new(process, at, &[JOB], vec![JOB], &tick);
         statement.note_poll();
         sleep(sim.plan.time(&sim.dice, LONGEST_WORK)).await;
         statement.complete();

@@ -74,7 +74,7 @@ pub(crate) fn spawn_helper(call: &Rc<Call>, client: &LockClient, held: &HeldLock
         accepted_work(&call, &client, &held, &chain).await;
         if sim().dice.one_in(2) {
             // The library cannot see that a helper which is stopped here has nothing in flight.
-            let statement = Statement::new(process, &[], chain.exclusive_keys(), &held);
+            let statement = Statement::new(process, begun_at, &[], chain.exclusive_keys(), &held);
             call_inside(process, &client, &chain).await;
             statement.complete();
         }

@@ -28,6 +28,8 @@ pub(crate) struct Plan {
     pub(crate) latency: Duration,
     /// The usual limit of a sleep. Short ones make many hand-overs, long ones many renewals.
     pub(crate) pace: Duration,
+    /// How long a *sale* takes at least, if the plan has any: a call with a name of its own.
+    pub(crate) usual: Option<Duration>,
     /// Whether the clients' clocks lag behind the store's, by just less than they allow for.
     pub(crate) has_drift: bool,
     /// Whether the clients renew after each tenth of a lease, as `distlock run` does.
@@ -131,6 +133,7 @@ impl Plan {
             claim,
             handoff: dice.pick(&[(1024, ms(20)), (1024, ms(20)), (3, ms(500)), (0, ms(0))]),
             latency: ms(latency.as_millis() as u64),
+            usual: None,
             has_drift: dice.one_in(4),
             renews_often,
             confirms_early,
@@ -140,7 +143,18 @@ impl Plan {
         if seed % 20 == 9 {
             return plan.with_waiters_behind_min_hold();
         }
+        if seed % 20 == 7 {
+            return plan.with_sales();
+        }
         if confirms_early && seed.is_multiple_of(2) { plan.with_quick_hand_overs() } else { plan }
+    }
+
+    /// The cover of a function that is cut off follows from its usual length, which random calls do not have.
+    fn with_sales(mut self) -> Self {
+        use Feature::*;
+        self.features.retain(|it| ![Drops, Fencing, Limited, Shared, Tasks].contains(it));
+        self.features.push(Drops);
+        Self { usual: Some(self.pace / 2), ..self }
     }
 
     /// An early confirmation decides a hand-over only if the lock is exclusive, and is released soon. And

@@ -1,4 +1,5 @@
-//! What a user expects after a function was cut off: nobody reads before its statement has taken effect.
+//! What users expect after a function was cut off: nobody reads before its statement has taken effect, and
+//! the key does not stay for much longer.
 
 use std::time::Duration;
 
@@ -16,21 +17,39 @@ pub(crate) struct Statement<'a> {
     keys: Vec<&'static str>,
     /// All exclusive keys around it, which a helper or the work of `finish` keeps as well.
     around: Vec<&'static str>,
+    /// When the function's call was made.
+    made_at: Duration,
     begun_at: Duration,
+    /// The usual length of the function, if its process has seen that. Otherwise zero.
+    usual: Duration,
     /// Until when its locks were known to be valid.
     valid_until: Duration,
+}
+
+/// Until when a statement of a function that was cut off may take effect.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Landing {
+    pub(crate) for_holders: Duration,
+    /// Nested calls are only promised to see the statement if no other cut has just kept them out.
+    pub(crate) for_nested_calls: Duration,
 }
 
 impl<'a> Statement<'a> {
     /// Begins the work of a function that has `keys`, and runs inside of the exclusive locks `around`.
     pub(crate) fn new(
         process: usize,
+        made_at: Duration,
         keys: &[&'static str],
         around: Vec<&'static str>,
         held: &'a HeldLock,
     ) -> Self {
         let keys = keys.iter().copied().filter(|key| around.contains(key)).collect();
-        Self { process, held, keys, around, begun_at: sim().now(), valid_until: Duration::ZERO }
+        let (begun_at, usual, valid_until) = (sim().now(), Duration::ZERO, Duration::ZERO);
+        Self { process, held, keys, around, made_at, begun_at, usual, valid_until }
+    }
+
+    pub(crate) fn usually_takes(&mut self, usual: Duration) {
+        self.usual = usual;
     }
 
     /// Call this at each poll of the function.
@@ -49,28 +68,46 @@ impl Drop for Statement<'_> {
     fn drop(&mut self) {
         let Some(sim) = try_sim().filter(|sim| sim.tasks.is_alive(self.process)) else { return };
         let (now, mut judge) = (sim.now(), sim.judge.borrow_mut());
-        for key in &self.around {
-            let (key, longest) = (judge.key(key), now + sim.plan.on_store_clock(LONGEST));
-            key.kept_until = key.kept_until.max(longest);
-            key.nested_wait_until = now + sim.plan.on_store_clock(LONGEST_FOR_AGE) + ms(1);
-            key.dropped_calls[self.process] += 1;
-        }
         // A lock that is lost protects nothing any more.
-        if self.held.check().is_err_and(|error| error.kind() != LockErrorKind::ShutDown) {
-            return;
+        let is_lost = self.held.check().is_err_and(|error| error.kind() != LockErrorKind::ShutDown);
+        // The random part of the time can also end the lock before its lease does.
+        let latest = now + self.valid_until.saturating_sub(now) * 3 / 4;
+        let rest =
+            (sim.plan.on_client_clock(self.usual) * 3 / 2).saturating_sub(now - self.begun_at);
+        let after = |time: Duration| (now + time).min(latest).saturating_sub(ms(1));
+        let mut landings = Vec::new();
+        for name in self.keys.iter().filter(|_| !is_lost) {
+            let key = judge.key(name);
+            let is_first =
+                key.nested_wait_until.is_zero() || key.nested_wait_until + SHORTEST < self.made_at;
+            let landing = Landing {
+                for_holders: after(rest.clamp(SHORTEST, LONGEST)),
+                for_nested_calls: if is_first { after(SHORTEST) } else { Duration::ZERO },
+            };
+            note!("a statement under {name} takes effect at {landing:?}");
+            key.landing = key.landing.max(landing);
+            landings.extend(key.living_turns().into_iter().map(|turn| (turn, landing)));
         }
-        let age = sim.plan.on_client_clock(now - self.begun_at);
-        let lands_at = now + (age * 3).clamp(SHORTEST, LONGEST_FOR_AGE);
-        let lands_at = lands_at.min(self.valid_until).saturating_sub(ms(1));
-        let mut turns = Vec::new();
-        for key in &self.keys {
-            note!("a statement under {key} takes effect at {}", lands_at.as_millis());
+        // The random part is at most as long as the call, with the calls around it, has lasted.
+        let random = now - judge.oldest_call(self.process).unwrap_or(now).min(self.made_at);
+        let fixed = (judge.longest_hold(self.process, now) * 2).clamp(LONGEST_GUESS, LONGEST);
+        for key in &self.around {
             let key = judge.key(key);
-            key.statement_until = key.statement_until.max(lands_at);
-            turns.extend(key.living_turns());
+            key.kept_until = key.kept_until.max(now + sim.plan.on_store_clock(fixed + random));
+            key.nested_wait_until = now + sim.plan.on_store_clock(LONGEST_GUESS) + ms(1);
+            key.has_cut[self.process] = true;
         }
         drop(judge);
-        turns.iter().for_each(|turn| turn.see_statement(self.process, lands_at));
+        landings.iter().for_each(|(turn, landing)| turn.see_statement(self.process, *landing));
+    }
+}
+
+impl Landing {
+    pub(crate) fn max(self, other: Self) -> Self {
+        Self {
+            for_holders: self.for_holders.max(other.for_holders),
+            for_nested_calls: self.for_nested_calls.max(other.for_nested_calls),
+        }
     }
 }
 
@@ -88,5 +125,5 @@ pub(crate) fn expect_no_statement(name: &str, until: Duration) {
 
 // The times of the manual.
 const SHORTEST: Duration = ms(100);
-const LONGEST_FOR_AGE: Duration = ms(2_000);
+const LONGEST_GUESS: Duration = ms(2_000);
 const LONGEST: Duration = ms(10_000);
