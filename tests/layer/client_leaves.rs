@@ -128,7 +128,7 @@ async fn hang_up_on_a_stream(request: http::Request<Body>) -> (u32, Duration) {
         })))
     };
     let layer = LockLayer::new(&client, "stock").hold(Hold::UntilBodyEnd);
-    let app = Router::new().route("/", any(handler).route_layer(layer));
+    let app = Router::new().route("/", any(handler)).route_layer(layer);
     let mut body = app.oneshot(request).await.unwrap().into_body();
     timeout(Duration::from_millis(10), body.frame()).await.unwrap_err();
 
