@@ -111,7 +111,8 @@ async fn value_may_take_parameters_and_await() {
     with_default(async |locks| {
         let _held = hold(&locks, "mail:busy");
         for (org, expected) in [("free", "ran"), ("busy", "busy")] {
-            assert_eq!(opaque(org.to_owned()).await.unwrap().to_string(), expected);
+            let answer = &opaque(org.to_owned()).await.unwrap();
+            assert_eq!(answer.to_string(), expected);
             assert_eq!(String::new().send((org, 0)).await.unwrap(), expected);
         }
         assert!(opaque(String::new()).await.is_err());

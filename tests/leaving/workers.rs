@@ -196,7 +196,7 @@ impl Worker {
     }
 
     async fn hang_up_on_other_keys(&self, shop: &Shop) {
-        for sku in ITEM + 1.. {
+        for sku in ITEM + 1..=u32::MAX {
             timeout(self.work / 2, shop.stock(sku).run(|_| pending::<()>())).await.unwrap_err();
             sleep(ms(700)).await;
         }

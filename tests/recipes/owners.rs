@@ -198,7 +198,10 @@ impl Stamp {
     async fn changes_the_row(&self, db: &PgPool, statement: &str) -> bool {
         let sql =
             statement.replace(":sku_id", "$1").replace(":token", "$2").replace(":owner", "$3");
-        let query = sqlx::query(&sql).bind(self.sku_id).bind(self.token).bind(&self.owner);
+        let query = sqlx::query(sqlx::AssertSqlSafe(sql))
+            .bind(self.sku_id)
+            .bind(self.token)
+            .bind(&self.owner);
         query.execute(db).await.unwrap().rows_affected() == 1
     }
 }

@@ -54,7 +54,7 @@ async fn relay(
             server.write_all(&request).await?;
             server.read_buf(&mut reply).await?;
             let sale = if reply == b":1\r\n" { "INSERT INTO sold VALUES (2);" } else { "" };
-            books.execute(&*format!("{sale} COMMIT")).await.unwrap();
+            books.execute(sqlx::AssertSqlSafe(format!("{sale} COMMIT"))).await.unwrap();
         } else {
             server.write_all(&request).await?;
         }

@@ -91,7 +91,7 @@ impl Instance {
     pub(super) async fn sell(&self, sku_id: u64, buyer: u64) {
         let mut db = self.db.acquire().await.unwrap();
         let read = format!("SELECT items FROM stock WHERE sku_id = {sku_id}");
-        let items: i64 = db.fetch_one(read.as_str()).await.unwrap().get(0);
+        let items: i64 = db.fetch_one(sqlx::AssertSqlSafe(read)).await.unwrap().get(0);
         // Not a prepared statement, so that all of it is sent by the next poll.
         let write = format!(
             "SELECT pg_sleep({});
@@ -100,10 +100,13 @@ impl Instance {
             WRITE.as_secs_f64()
         );
         self.writers.send_modify(|writers| _ = writers.insert(buyer));
-        db.execute(write.as_str()).await.unwrap();
+        db.execute(sqlx::AssertSqlSafe(write)).await.unwrap();
     }
 
     pub(super) async fn charge(&self, buyer: u64) {
-        self.db.execute(format!("INSERT INTO charges VALUES ({buyer})").as_str()).await.unwrap();
+        self.db
+            .execute(sqlx::AssertSqlSafe(format!("INSERT INTO charges VALUES ({buyer})")))
+            .await
+            .unwrap();
     }
 }

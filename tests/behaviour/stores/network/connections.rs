@@ -88,7 +88,7 @@ async fn contention_goes_on_while_connections_are_killed() {
     }
     let nemesis = async {
         let mut seen = 0;
-        for round in 0.. {
+        for round in 0..=u32::MAX {
             tokio::time::sleep(ms(60)).await;
             // Wait for progress between cuts: a busy machine may need more than 60 ms to connect.
             eventually("another call gets the lock", LONG / 2, async || inside.total() > seen)

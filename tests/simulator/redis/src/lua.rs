@@ -100,7 +100,7 @@ impl Engine {
         let options = LuaOptions::new().catch_rust_panics(false);
         let lua = Lua::new_with(StdLib::MATH | StdLib::STRING | StdLib::TABLE, options)?;
         let prelude = lua.load(include_str!("prelude.lua")).set_name("@prelude");
-        let (runner, environment): (Function<'_>, Table<'_>) =
+        let (runner, environment): (Function, Table) =
             prelude.call(lua.create_function(execute)?)?;
         let runner = lua.create_registry_value(runner)?;
         let environment = lua.create_registry_value(environment)?;
@@ -108,7 +108,7 @@ impl Engine {
     }
 
     fn compile(&self, text: &str) -> mlua::Result<Code> {
-        let environment: Table<'_> = self.lua.registry_value(&self.environment)?;
+        let environment: Table = self.lua.registry_value(&self.environment)?;
         let chunk = self.lua.load(text).set_name("@user_script").set_environment(environment);
         Ok(Rc::new(self.lua.create_registry_value(chunk.into_function()?)?))
     }
@@ -121,8 +121,8 @@ impl Engine {
     ) -> mlua::Result<Result<Reply, String>> {
         let list =
             |words: &[String]| self.lua.create_sequence_from(words.iter().map(String::as_str));
-        let runner: Function<'_> = self.lua.registry_value(&self.runner)?;
-        let script: Function<'_> = self.lua.registry_value(code)?;
+        let runner: Function = self.lua.registry_value(&self.runner)?;
+        let script: Function = self.lua.registry_value(code)?;
         let (is_done, result) = runner.call((script, list(keys)?, list(arguments)?))?;
         Ok(match (is_done, from_lua(result)?) {
             (false, Reply::Text(error)) => Err(error),
@@ -133,8 +133,8 @@ impl Engine {
 
 /// `redis.pcall`.
 #[expect(clippy::needless_pass_by_value, reason = "mlua calls it so")]
-fn execute<'lua>(lua: &'lua Lua, arguments: MultiValue<'lua>) -> mlua::Result<Value<'lua>> {
-    let word = |argument: &Value<'_>| match argument {
+fn execute(lua: &Lua, arguments: MultiValue) -> mlua::Result<Value> {
+    let word = |argument: &Value| match argument {
         Value::Integer(number) => Some(decimal(*number as f64)),
         Value::Number(number) => Some(decimal(*number)),
         Value::String(text) => Some(text.to_str().expect("a command is UTF-8").to_owned()),
@@ -148,7 +148,7 @@ fn execute<'lua>(lua: &'lua Lua, arguments: MultiValue<'lua>) -> mlua::Result<Va
 }
 
 /// Scripts get replies as in RESP2.
-fn into_lua(lua: &Lua, reply: Reply) -> mlua::Result<Value<'_>> {
+fn into_lua(lua: &Lua, reply: Reply) -> mlua::Result<Value> {
     let marked = |name, text: String| lua.create_table_from([(name, text)]).map(Value::Table);
     match reply {
         Reply::Array(items) => {
@@ -170,12 +170,12 @@ fn into_lua(lua: &Lua, reply: Reply) -> mlua::Result<Value<'_>> {
     }
 }
 
-fn from_lua(value: Value<'_>) -> mlua::Result<Reply> {
+fn from_lua(value: Value) -> mlua::Result<Reply> {
     Ok(match value {
         Value::Boolean(true) => Reply::Integer(1),
         Value::Integer(number) => Reply::Integer(number),
         Value::Number(number) => Reply::Integer(number as i64),
-        Value::String(text) => Reply::text(text.to_str()?),
+        Value::String(text) => Reply::text(&text.to_str()?),
         Value::Table(table) => {
             if let Value::String(text) = table.raw_get("err")? {
                 Reply::Error(text.to_str()?.to_owned())
