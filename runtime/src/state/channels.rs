@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use tokio::runtime::Handle;
 
+use super::borrowed::BorrowedChannel;
 use crate::backend::{Backend, Channel};
 use crate::util::mutex::Mutex;
 
@@ -12,10 +13,16 @@ use crate::util::mutex::Mutex;
 pub(crate) struct Channels {
     /// The runtimes that have called the client. The store keeps a channel for each.
     runtimes: Mutex<Vec<Handle>>,
-    /// The channel that the driver has opened last.
-    driver: Mutex<Option<Weak<dyn Channel>>>,
+    driver: Mutex<Option<OfDriver>>,
     /// Set once a warning has said why the driver's channel delivers no events.
     polling_explained: OnceLock<()>,
+}
+
+/// The channel that the driver has opened last.
+#[derive(Clone, Debug)]
+struct OfDriver {
+    channel: Weak<dyn Channel>,
+    home: Option<Handle>,
 }
 
 impl Channels {
@@ -34,8 +41,14 @@ impl Channels {
         Handle::try_current().is_ok_and(is_known)
     }
 
-    pub(crate) fn set_driver(&self, channel: &Arc<dyn Channel>) {
-        *self.driver.lock() = Some(Arc::downgrade(channel));
+    /// Records the driver's channel. `home` is the runtime of the driver's own thread, if the store needs one.
+    pub(crate) fn set_driver(&self, channel: &Arc<dyn Channel>, home: Option<Handle>) {
+        *self.driver.lock() = Some(OfDriver { channel: Arc::downgrade(channel), home });
+    }
+
+    /// Forgets a driver whose thread ends, since the handle of its runtime keeps files open.
+    pub(crate) fn forget_driver(&self) {
+        *self.driver.lock() = None;
     }
 
     /// Records that a warning says why waiters poll. Returns whether it is the first such warning.
@@ -44,17 +57,26 @@ impl Channels {
     }
 
     /// The driver's channel, if it is open.
-    pub(super) fn of_driver(&self) -> Option<Arc<dyn Channel>> {
-        let channel = self.driver.lock().as_ref()?.upgrade();
-        channel.filter(|channel| channel.is_open())
+    pub(super) fn of_driver(&self) -> Option<BorrowedChannel> {
+        let OfDriver { channel, home } = self.driver.lock().clone()?;
+        let channel = channel.upgrade().filter(|channel| channel.is_open())?;
+        Some(BorrowedChannel { channel, home })
     }
 
     /// The open channels of the callers. Each answers only while its runtime is polled.
+    ///
+    /// Only the driver may poll requests on them, since its runtime is always polled. Others must
+    /// [borrow](Self::borrow_from_callers) them.
     pub(crate) fn of_callers(&self, backend: &dyn Backend) -> Vec<Arc<dyn Channel>> {
+        self.borrow_from_callers(backend).into_iter().map(|it| it.channel).collect()
+    }
+
+    /// The open channels of the callers, for use on any runtime.
+    pub(super) fn borrow_from_callers(&self, backend: &dyn Backend) -> Vec<BorrowedChannel> {
         let runtimes = self.runtimes.lock().clone();
         let channel_of = |runtime: &Handle| {
             let _context = runtime.enter();
-            backend.channel()
+            Some(BorrowedChannel { channel: backend.channel()?, home: Some(runtime.clone()) })
         };
         runtimes.iter().filter_map(channel_of).collect()
     }

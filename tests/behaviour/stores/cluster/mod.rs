@@ -4,6 +4,7 @@ mod batches;
 mod dead_shard;
 mod failover;
 mod groups;
+mod idle_runtimes;
 mod java_format;
 mod moving_slots;
 mod plain_url;
