@@ -19,6 +19,7 @@ use crate::programs::processes::{Play, assert_no_overlap, freeze_and_kill_proces
 
 mod cancels;
 mod commits;
+mod frozen_connection;
 mod migration;
 mod permissions;
 mod pgpool;
