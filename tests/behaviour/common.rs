@@ -10,8 +10,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::Poll;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
+use distlock::jobs::Job;
 use distlock::settings::LockClientBuilder;
 use distlock::{HeldLock, LockClient, LockError, LockKey, LockRequest};
 use redis::AsyncCommands;
@@ -93,6 +94,14 @@ impl LockText for LockClient {
 
 pub(crate) fn literal(key: &str) -> LockKey {
     LockKey::literal(key.to_owned())
+}
+
+/// Gives `job` one `tick`, and stops its wall clock there.
+///
+/// In paused time, `at(SystemTime::now())` alone will not do. A job's wall clock follows the paused one, so
+/// after a second of real time that tick lies in the job's future, and `run_once` finds none due.
+pub(crate) fn due_at(job: Job, tick: SystemTime) -> Job {
+    job.at(tick).__clock(move || tick)
 }
 
 /// Polls a future once.

@@ -2,7 +2,8 @@
 //! descriptors, and in Redis keys, channels and clients.
 //!
 //! First a million locks of a million different keys, each taken and released; then ten minutes in
-//! which callers of two clients contend for a few keys and give up at any moment.
+//! which callers of two clients contend for a few keys. Two thirds of the calls give up at any moment.
+//! The others are patient, and the run fails if one of them is not served within ten seconds.
 //!
 //! ```sh
 //! cargo run --release -p distlock-rigs --bin soak
@@ -23,11 +24,12 @@
 //!   clients of Redis                    5            5            5
 //! ```
 //!
-//! and the exit code tells whether all figures returned to their starting levels.
+//! and the exit code tells whether all patient calls were served, and all figures returned to their
+//! starting levels.
 
+use std::cell::RefCell;
 use std::error::Error;
 use std::process::ExitCode;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use std::{env, fs};
 
@@ -90,11 +92,12 @@ async fn soak(size: Size) -> std::result::Result<Vec<String>, Box<dyn Error>> {
     println!("{} locks of different keys in {took:.1} s", size.keys);
     let between = Figures::read(&mut observer, Some(&before)).await?;
 
-    let Contention { done, gave_up } = contend(&clients, size.contention).await?;
+    let Contention { done, gave_up, slowest } = contend(&clients, size.contention).await?;
     println!(
         "{done} locks under contention in {:.0} s, {gave_up} callers gave up on the way",
         size.contention.as_secs_f64()
     );
+    println!("the slowest patient call took {slowest:.2?}, with a wait of {WAIT:?}");
     let after = Figures::read(&mut observer, Some(&before)).await?;
 
     println!("\n  {:<24} {:>12} {:>12} {:>12}", "", "before", "keys", "contention");
@@ -129,48 +132,47 @@ async fn different_keys(
         .await
 }
 
+#[derive(Default)]
 struct Contention {
     done: u64,
     gave_up: u64,
+    /// How long the slowest patient call took.
+    slowest: Duration,
 }
 
-/// Callers of both clients want the same few keys; many of them give up, at any moment.
-async fn contend(
-    clients: &[LockClient],
-    time: Duration,
-) -> std::result::Result<Contention, LockError> {
-    let (done, gave_up) = (AtomicU64::new(0), AtomicU64::new(0));
+/// Callers of both clients want the same few keys; many of them give up, at any moment. Fails if a patient
+/// call is not served.
+async fn contend(clients: &[LockClient], time: Duration) -> Result<Contention> {
+    let counts = &RefCell::new(Contention::default());
     let end = Instant::now() + time;
-    let callers = (0..CALLERS).map(|caller| {
-        let (done, gave_up) = (&done, &gave_up);
-        let locks = &clients[caller % clients.len()];
-        async move {
-            while Instant::now() < end {
-                let key = fastrand::u64(..KEYS);
-                let work = Duration::from_micros(fastrand::u64(..2000));
-                // Each caller that gives up while it holds the key keeps it for a moment.
-                let lock = locks.lock(lock_key!("soak:hot:<key>")).wait(Duration::from_secs(120));
-                let call = lock.run(|_| tokio::time::sleep(work));
-                let patience = match fastrand::u32(..3) {
-                    0 => Duration::from_secs(60),
-                    1 => Duration::from_micros(fastrand::u64(..2000)),
-                    _ => Duration::from_millis(fastrand::u64(..100)),
-                };
-                match tokio::time::timeout(patience, call).await {
-                    Ok(outcome) => {
-                        outcome?;
-                        done.fetch_add(1, Ordering::Relaxed);
-                    }
-                    Err(_) => {
-                        gave_up.fetch_add(1, Ordering::Relaxed);
-                    }
-                }
+    let callers = clients.iter().cycle().take(CALLERS).map(|locks| async move {
+        while Instant::now() < end {
+            let key = fastrand::u64(..KEYS);
+            let work = Duration::from_micros(fastrand::u64(..2000));
+            let lock = locks.lock(lock_key!("soak:hot:<key>")).wait(WAIT);
+            let call = lock.run(|_| tokio::time::sleep(work));
+            let gives_up_after = match fastrand::u32(..3) {
+                0 => None,
+                1 => Some(Duration::from_micros(fastrand::u64(..2000))),
+                _ => Some(Duration::from_millis(fastrand::u64(..100))),
+            };
+            let start = Instant::now();
+            let outcome = tokio::time::timeout(gives_up_after.unwrap_or(2 * WAIT), call).await;
+            let mut counts = counts.borrow_mut();
+            match outcome {
+                Ok(Ok(())) => counts.done += 1,
+                Ok(Err(error)) => return Err(format!("a call was not served: {error}")),
+                Err(_) if gives_up_after.is_some() => counts.gave_up += 1,
+                Err(_) => return Err(format!("a call for soak:hot:{key} hangs beyond its wait")),
             }
-            Ok(())
+            if gives_up_after.is_none() {
+                counts.slowest = counts.slowest.max(start.elapsed());
+            }
         }
+        Ok(())
     });
     future::try_join_all(callers).await?;
-    Ok(Contention { done: done.into_inner(), gave_up: gave_up.into_inner() })
+    Ok(counts.take())
 }
 
 /// The resource counts that must return to their starting levels.
@@ -243,6 +245,9 @@ impl Figures {
 const CALLERS: usize = 64;
 const KEYS: u64 = 4;
 const LEASE: Duration = Duration::from_secs(1);
+/// Each caller that gives up while it holds a key keeps that key for a moment, and a patient call may wait
+/// behind several of them.
+const WAIT: Duration = Duration::from_secs(10);
 const MEMORY: &str = "memory, kB";
 /// The extra memory that the allocator may keep: 8 bytes for each of a million keys.
 const MEMORY_SLACK_KB: u64 = 8_000;

@@ -237,7 +237,8 @@ async fn calls_under_a_job_a_leader_or_attach_are_silent() {
     let key = LockKey::literal("user");
     let work = async || user(&locks).run(|_| handler()).await.unwrap().unwrap();
 
-    let job = locks.job(&key).at(SystemTime::now());
+    // Real time runs ahead of the job's paused clock, so the present may not be due yet.
+    let job = locks.job(&key).at(SystemTime::now() - MINUTE / 2);
     assert_eq!(job.run_once(|_| work()).await.unwrap(), TickOutcome::Done);
     locks.leader(&key).run(|_| work()).await.unwrap();
     let detached = user(&locks).acquire().await.unwrap().detach(MINUTE).await.unwrap();

@@ -191,9 +191,14 @@ impl Target {
     }
 
     async fn lead(self, client: LockClient) {
-        // A term that fails is followed by another election.
-        let outcome = |()| if one_in(4) { Err("the term fails") } else { Ok(()) };
-        let leader = client.leader(self.key()).run(|term| self.work(&term).map(outcome));
+        // A term that fails is followed by a pause and another election. The pause doubles from 250 ms, so
+        // after more failures it could last long enough for the round to report a standstill.
+        let mut failures = (0..3).take_while(|_| one_in(4)).count();
+        let leader = client.leader(self.key()).run(|term| {
+            let outcome = if failures > 0 { Err("the term fails") } else { Ok(()) };
+            failures = failures.saturating_sub(1);
+            self.work(&term).map(move |()| outcome)
+        });
         self.judge.accept("a leader", leader.await);
     }
 

@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 use tokio::task::block_in_place;
 use tokio::time::timeout;
 
-use crate::common::{ANSWERED, LONG, LockText, literal};
+use crate::common::{ANSWERED, LONG, LockText, due_at, literal};
 
 #[tokio::test(start_paused = true)]
 async fn tasks_of_a_failed_run_are_asked_to_stop_and_then_another_instance_runs_the_job() {
@@ -20,7 +20,8 @@ async fn tasks_of_a_failed_run_are_asked_to_stop_and_then_another_instance_runs_
         let (failing, other) = (client(&store), client(&store));
         let (tell, has_stopped) = oneshot::channel();
 
-        let job = job_due_now(&failing);
+        let first_tick = SystemTime::now();
+        let job = due_at(failing.job(literal("job")), first_tick);
         let run = job.run_once(async |tick| {
             tokio::spawn(LockScope::current().instrument(async move {
                 tick.stopping().await;
@@ -32,7 +33,7 @@ async fn tasks_of_a_failed_run_are_asked_to_stop_and_then_another_instance_runs_
 
         assert_eq!(run.await.unwrap(), TickOutcome::Failed);
         assert_eq!(woken_within(LONG, has_stopped).await, Ok(Ok(true)), "it stops under the lock");
-        let next = other.job(literal("job")).at(SystemTime::now() - ANSWERED);
+        let next = due_at(other.job(literal("job")), first_tick + LONG);
         assert_eq!(next.run_once(async |_| ()).await.unwrap(), TickOutcome::Done);
     }
 }
@@ -82,5 +83,5 @@ fn client(store: &MemoryStore) -> LockClient {
 }
 
 fn job_due_now(locks: &LockClient) -> Job {
-    locks.job(literal("job")).at(SystemTime::now())
+    due_at(locks.job(literal("job")), SystemTime::now())
 }

@@ -17,7 +17,7 @@ use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, pause, sleep, timeout};
 
-use crate::common::{LONG, LockText, begun, literal, ms};
+use crate::common::{LONG, LockText, begun, due_at, literal, ms};
 
 on_every_store! {
     handler_whose_client_has_left_gets_its_second_lock,
@@ -97,7 +97,7 @@ async fn handler_that_is_dropped_after_the_server_has_ended_is_awaited() {
 #[tokio::test(start_paused = true)]
 async fn tick_and_the_task_that_it_spawns_still_get_locks() {
     let (client, (tell, mut told)) = (LockClient::in_memory(), mpsc::unbounded_channel());
-    let job = client.job(literal("job")).at(SystemTime::now()).max_lateness(LONG);
+    let job = due_at(client.job(literal("job")), SystemTime::now()).max_lateness(LONG);
     let request = client.on("k");
     tokio::spawn(job.run(move |_| {
         let (tell, request) = (tell.clone(), request.clone());

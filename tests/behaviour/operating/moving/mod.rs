@@ -91,7 +91,9 @@ async fn tick_that_fails_or_is_skipped_in_the_new_store_fails_in_the_old() {
     let (store, key) = (MemoryStore::new(), literal("job"));
     let new = LockClient::builder().memory_store(store.clone()).build().unwrap();
     let run = async |outcome: Result<(), &str>| {
-        let old = LockClient::in_memory().job(&key).at(SystemTime::now()).max_lateness(LONG);
+        // Real time runs ahead of the jobs' paused clock, so the present may not be due yet.
+        let tick = SystemTime::now() - LONG / 2;
+        let old = LockClient::in_memory().job(&key).at(tick).max_lateness(LONG);
         old.run_once(|tick| tick_in(new.job(&key), tick, LONG, async |_| outcome)).await.unwrap()
     };
 

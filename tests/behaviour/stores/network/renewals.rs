@@ -21,7 +21,8 @@ async fn survives(scene: &Scene, client: &LockClient, lease: Duration, last: Dur
         async move {
             loop {
                 if let Some(guard) = rival.on(&key).try_acquire().await.unwrap() {
-                    let _visit = inside.enter();
+                    // The store grants the lock again before this task reads the reply to its release.
+                    drop(inside.enter());
                     guard.release().await.unwrap();
                 }
                 tokio::time::sleep(ms(10)).await;
