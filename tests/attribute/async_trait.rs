@@ -8,7 +8,9 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
+use distlock::testing::MemoryStore;
 use distlock::{LockClient, LockError, LockKey, distributed_lock, lock_key};
+use testkit::logged::ThreadLog;
 
 use super::{held, with_default};
 
@@ -286,6 +288,84 @@ async fn instrument_works_above_and_below() {
         assert_eq!(*log.lock().unwrap(), [true]);
     })
     .await;
+}
+
+/// Records whether the key is held each time that `instrument` opens a span.
+struct Probe {
+    store: MemoryStore,
+    seen: Mutex<Vec<bool>>,
+}
+
+impl Probe {
+    fn look(&self) -> bool {
+        let is_held = self.store.get("boxed:wrapped:7").is_some();
+        self.seen.lock().unwrap().push(is_held);
+        is_held
+    }
+}
+
+/// `instrument` stands for any attribute with code of its own, such as one that commits a transaction.
+/// A `ThreadLog` enables only targets that begin with "distlock".
+#[async_trait]
+trait Wrapped: Send + Sync {
+    #[tracing::instrument(target = "distlock_user", skip_all, fields(held = probe.look()))]
+    #[distributed_lock(key = "boxed:wrapped:<id>")]
+    async fn above(&self, probe: &Probe, id: u64) -> Result<(), LockError> {
+        Ok(())
+    }
+
+    #[distributed_lock(key = "boxed:wrapped:<id>")]
+    #[tracing::instrument(target = "distlock_user", skip_all, fields(held = probe.look()))]
+    async fn below(&self, probe: &Probe, id: u64) -> Result<(), LockError> {
+        Ok(())
+    }
+
+    async fn everything(
+        &mut self,
+        probe: &Probe,
+        order: Order,
+        pair: &(u8, u8),
+        count: u32,
+        _: (),
+    ) -> Result<Rc<String>, LockError>;
+}
+
+#[async_trait]
+impl Wrapped for North {
+    #[tracing::instrument(target = "distlock_user", skip_all, fields(held = probe.look()))]
+    #[distributed_lock(key = "boxed:wrapped:<sku>", guard = held)]
+    #[distributed_lock(key = "boxed:wrapped:<self.id>:<first>:<name>")]
+    async fn everything(
+        &mut self,
+        probe: &Probe,
+        Order { sku, name }: Order,
+        &(first, _): &(u8, u8),
+        mut count: u32,
+        _: (),
+    ) -> Result<Rc<String>, LockError> {
+        assert!(probe.store.get("boxed:wrapped:1:2:x").is_some());
+        self.id += 1;
+        count += 1;
+        Ok(Rc::new(format!("{} {count}", held.key())))
+    }
+}
+
+#[tokio::test]
+async fn attribute_above_the_lock_runs_inside_it_and_one_below_runs_outside() {
+    let _log = ThreadLog::listen();
+    let probe = Probe { store: MemoryStore::new(), seen: Mutex::default() };
+    let client = LockClient::builder().memory_store(probe.store.clone()).build().unwrap();
+    let (mut north, order) = (North { id: 1 }, Order { sku: 7, name: "x".into() });
+
+    let calls = async {
+        north.above(&probe, 7).await?;
+        north.below(&probe, 7).await?;
+        north.everything(&probe, order, &(2, 3), 4, ()).await
+    };
+
+    assert_eq!(*client.scope_default(calls).await.unwrap(), "boxed:wrapped:7 5");
+    assert_eq!(north.id, 2);
+    assert_eq!(*probe.seen.lock().unwrap(), [true, false, true]);
 }
 
 const PREFIX: &str = "shop";

@@ -85,7 +85,7 @@ async fn transfer_in_two_statements_fails_wherever_a_locked_function_is_stopped(
                 let app = Router::new().route("/", post(transfer.clone()));
                 let app = app.layer(FinishLayer::new()).layer(LockLayer::new(&locks, "counter"));
                 let status = app.oneshot(http::post("/")).await.unwrap().status();
-                assert!(status == 200 || status == 503, "{status}");
+                assert!(status == 200 || status == 500, "{status}");
                 Ok(())
             }
         };

@@ -156,7 +156,7 @@ async fn only_an_upsert_protects_a_row_that_is_new() {
     #[distributed_lock(key = "stock:lock:9", fencing = true, guard = held)]
     async fn restock(db: &PgPool, stamp: &str) -> Result<bool, Error> {
         let token = held.fencing_token().await?.as_i64();
-        let stamped = sqlx::query_scalar(stamp).bind(token).bind(held.owner());
+        let stamped = sqlx::query_scalar(sqlx::AssertSqlSafe(stamp)).bind(token).bind(held.owner());
         let stamped = stamped.fetch_optional(db).await?;
         let write =
             "INSERT INTO stock (sku_id, items, fence) VALUES (9, $2, $1) ON CONFLICT (sku_id)
@@ -221,7 +221,8 @@ async fn play(work: Work, prefix: &str) -> Result<usize, RaceError> {
             let paid = "SELECT id FROM charges JOIN payments ON receipt = id::text";
             let receipt = number(&db, paid).await.to_string();
             for (status, text) in [first, rival] {
-                assert!(text == receipt || status == 423 || status == 503, "{status}: {text}");
+                let is_lost = status == 500 && text.contains("urn:distlock:lost");
+                assert!(text == receipt || status == 423 || is_lost, "{status}: {text}");
             }
         }
         // A buyer whose body was stopped may have bought without being told.
@@ -271,11 +272,11 @@ async fn reset(db: &PgPool) {
 }
 
 async fn run(db: &PgPool, statements: &str) {
-    sqlx::raw_sql(statements).execute(db).await.unwrap();
+    sqlx::raw_sql(sqlx::AssertSqlSafe(statements)).execute(db).await.unwrap();
 }
 
 async fn number(db: &PgPool, query: &str) -> i64 {
-    sqlx::query_scalar(query).fetch_one(db).await.unwrap()
+    sqlx::query_scalar(sqlx::AssertSqlSafe(query)).fetch_one(db).await.unwrap()
 }
 
 const SOLD: &str = "SELECT count(*) FROM sold";

@@ -25,8 +25,18 @@ async fn of_tokio_postgres(_tx: &tokio_postgres::Transaction<'_>) -> Done { // r
 }
 
 #[distributed_lock(key = "stock")]
-async fn can_commit(_db: &PgPool, _conn: &mut PgConnection, _tx: PgTransaction<'_>) -> Done {
+async fn can_commit(_db: &PgPool, _conn: PgConnection, _tx: PgTransaction<'_>) -> Done {
     Ok(())
+}
+
+#[distributed_lock(key = "stock")]
+async fn in_its_callers_transaction(_conn: &mut PgConnection) -> Done { // refused: borrowed_connection
+    Ok(())
+}
+
+#[distributed_lock(key = "stock")]
+async fn in_its_own_transaction(conn: &mut PgConnection) -> Result<bool, LockError> {
+    Ok(sqlx::Connection::begin(conn).await.unwrap().commit().await.is_ok())
 }
 
 #[distributed_lock(key = "stock")]
@@ -60,6 +70,12 @@ fn synchronous(_tx: &PgTransaction<'_>) -> Done { // refused: borrowed_transacti
     Ok(())
 }
 
+/// Diesel's synchronous functions have no other way to reach the database.
+#[distributed_lock(key = "stock")]
+fn synchronous_with_a_connection(_conn: &mut PgConnection) -> Done {
+    Ok(())
+}
+
 #[async_trait::async_trait]
 trait Shop {
     #[distributed_lock(key = "stock")]
@@ -67,6 +83,7 @@ trait Shop {
         &self,
         _tx: &mut PgTransaction<'_>, // refused: borrowed_transaction
         #[allow(deprecated)] _allowed: &mut PgTransaction<'_>,
+        _conn: &mut PgConnection, // refused: borrowed_connection
         _body: Body, // refused: upload_under_lock
     ) -> Done {
         Ok(())

@@ -1,5 +1,4 @@
-//! Likely mistakes beside similar correct code. This needs only distlock's feature `macros`, so
-//! `.ci/run oldest_rust` compiles it too.
+//! Likely mistakes beside similar correct code. This needs no crate but distlock.
 
 use std::future::Future;
 
@@ -7,11 +6,19 @@ use distlock::{LockError, LockKey, distributed_lock, lock_key, lock_template};
 
 pub struct Transaction<'c>(pub &'c ());
 pub struct DatabaseTransaction;
+pub struct AsyncPgConnection;
+pub struct MySqlConnection;
+pub struct SqliteConnection;
+pub struct MultiplexedConnection;
 pub struct Multipart;
 pub struct Body;
 
 pub mod payment {
     pub struct Transaction<Currency = ()>(pub Currency);
+}
+
+impl AsyncPgConnection {
+    pub async fn transaction<T>(&mut self) {}
 }
 
 type Done = Result<(), LockError>;
@@ -83,6 +90,33 @@ pub async fn with_conditions(
     #[cfg_attr(not(any()), allow(deprecated))] _allowed: &mut Transaction<'_>,
     #[cfg_attr(any(), allow(deprecated))] _tx: &mut Transaction<'_>, // refused: borrowed_transaction
 ) -> Done {
+    Ok(())
+}
+
+#[distributed_lock(key = "stock")]
+pub async fn connections(
+    _postgres: &mut AsyncPgConnection, // refused: borrowed_connection
+    _mysql: Option<&mut MySqlConnection>, // refused: borrowed_connection
+    _sqlite: &mut SqliteConnection, // refused: borrowed_connection
+    #[allow(deprecated)] _allowed: &mut SqliteConnection,
+    _redis: &mut MultiplexedConnection,
+) -> Done {
+    Ok(())
+}
+
+#[distributed_lock(key = "stock")]
+pub async fn own_transaction(conn: &mut AsyncPgConnection) -> Done {
+    conn.transaction::<()>().await;
+    Ok(())
+}
+
+#[distributed_lock(key = "stock")]
+pub async fn payment(_conn: &mut SqliteConnection, transaction: u64) -> Result<u64, LockError> { // refused: borrowed_connection
+    Ok(transaction)
+}
+
+#[distributed_lock(key = "stock", max_holders = 3)]
+pub async fn semaphore_with_a_connection(_conn: &mut SqliteConnection) -> Done {
     Ok(())
 }
 
