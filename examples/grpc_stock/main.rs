@@ -20,7 +20,7 @@
 //! While another instance sells the same article for longer than `deduct` waits:
 //!
 //! ```text
-//! Aborted: This resource is in use, or was used too recently. The outcome is unknown; check before trying again.
+//! Aborted: This resource is in use, or was used too recently. Try again later.
 //! ```
 //!
 //! `grpc_stock/stock.rs` is what `tonic-prost-build` makes of `stock.proto` (through `protox`, so that

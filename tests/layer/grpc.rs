@@ -259,9 +259,9 @@ async fn shutdown_forbids_the_retry_of_an_annotated_method_only_if_it_has_begun(
             let mut client = client.clone();
             tokio::spawn(async move {
                 let Err(status) = client.deduct(deduct()).await else { return "done".to_owned() };
-                assert_eq!(status.code(), Code::Unavailable);
                 assert_eq!(reason(&status), "SHUT_DOWN");
                 let pushback = status.metadata().get("grpc-retry-pushback-ms");
+                assert_eq!(status.code(), pushback.map_or(Code::Unavailable, |_| Code::Aborted));
                 pushback.map_or("none", |it| it.to_str().unwrap()).to_owned()
             })
         };

@@ -104,7 +104,7 @@ async fn shutdown_ends_a_stream_with_unavailable() {
 
     tokio::spawn(async move { locks.shutdown(Duration::ZERO).await });
 
-    assert_interrupted(&status(&mut replies).await, Code::Unavailable, "SHUT_DOWN");
+    assert_interrupted(&status(&mut replies).await, Code::Aborted, "SHUT_DOWN");
 }
 
 #[tokio::test]
@@ -129,7 +129,7 @@ async fn interrupted_stream_fails_the_upload_that_a_task_reads() {
         let (rows, mut replies) = import(address).await.unwrap();
 
         tokio::spawn(async move { locks.shutdown(Duration::ZERO).await });
-        assert_eq!(status(&mut replies).await.code(), Code::Unavailable);
+        assert_eq!(status(&mut replies).await.code(), Code::Aborted);
         drop(rows);
 
         let upload = woken_within(LONG, reader.recv().await.unwrap()).await.expect("it ends");
@@ -156,7 +156,7 @@ async fn max_hold_ends_a_stream_with_deadline_exceeded() {
     let trailers = trailers(lock(&LockClient::in_memory(), "import"), [GRPC; 2]).await.unwrap();
 
     let status = Status::from_header_map(&trailers).unwrap();
-    assert_interrupted(&status, Code::DeadlineExceeded, "HOLD_LIMIT");
+    assert_interrupted(&status, Code::Aborted, "HOLD_LIMIT");
     assert!(!trailers.contains_key("content-type"));
 }
 

@@ -96,7 +96,7 @@ on_basic_stores! {
             eventually("the handler is dropped", SOON, async || door.inside() == 0).await;
             if client_stays {
                 let answer = asked.await.unwrap();
-                assert_eq!(answer.status, StatusCode::SERVICE_UNAVAILABLE);
+                assert_eq!(answer.status, StatusCode::INTERNAL_SERVER_ERROR);
                 assert!(answer.text().contains("urn:distlock:lost"), "{}", answer.text());
             }
         }

@@ -140,7 +140,7 @@ async fn lost_lock_and_outage_go_to_on_rejected() {
         std::future::pending::<()>()
     });
 
-    assert_is(&send(loses.layer(lock(&locks).wait(LONG)), post("/?id=7")).await, 503, "rejected");
+    assert_is(&send(loses.layer(lock(&locks).wait(LONG)), post("/?id=7")).await, 500, "rejected");
     store.go_down();
     let route = sell().layer(lock(&locks).wait(Duration::ZERO));
     assert_is(&send(route, post("/?id=8")).await, 503, "rejected");

@@ -93,7 +93,7 @@ async fn request_used_after_its_handler_has_returned_has_no_lock() {
     let mut late = post("/");
     *late.extensions_mut() = extensions.clone();
     let answer = ask(&unlocked, late).await;
-    assert_eq!(answer.status, StatusCode::SERVICE_UNAVAILABLE);
+    assert_eq!(answer.status, StatusCode::INTERNAL_SERVER_ERROR);
     // Only a request that never had a lock gets the advice to mount the layer.
     let explain = async |held: Result<HeldLock, LockMissing>| held.unwrap_err().to_string();
     for (extensions, is_advised) in [(extensions, false), (Extensions::new(), true)] {
@@ -174,8 +174,8 @@ async fn handler_without_its_second_lock_does_not_claim_that_nothing_was_done() 
     client.shutdown(Duration::ZERO).await.unwrap();
     let error = client.lock(LockKey::literal("layer:second")).acquire().await.unwrap_err();
     let status = tonic::Status::from(error);
-    assert!(status.message().contains("check before trying again"), "{status:?}");
-    // Only the layer knows that the handler has not begun, so only it can advise a retry.
+    assert!(status.message().ends_with("down. Try again later."), "{status:?}");
+    // Only the layer knows that the handler has not begun, so only it can say that nothing was done.
     let answer = ask(&app, post("/")).await;
     assert!(answer.text().contains("Nothing was done; try again"), "{}", answer.text());
 }

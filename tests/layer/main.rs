@@ -9,6 +9,7 @@ mod kit;
 mod shop;
 
 // Tests, grouped by what can break.
+mod after_work;
 mod checked_against_the_store;
 mod client_leaves;
 mod common_stacks;

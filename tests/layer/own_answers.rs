@@ -50,7 +50,7 @@ fn status_of_an_error_is_that_of_its_response() {
         (LockErrorKind::Timeout, 423),
         (LockErrorKind::QueueFull, 429),
         (LockErrorKind::ForeignValue, 500),
-        (LockErrorKind::Lost { completed: false }, 503),
+        (LockErrorKind::Lost { completed: false }, 500),
     ] {
         let error = LockError::from_kind(kind);
         assert_eq!((error.kind(), error.http_status()), (kind, status));

@@ -204,10 +204,10 @@ on_basic_stores! {
                 // A negative value tells the client not to retry automatically.
                 assert_eq!(answer.header("grpc-retry-pushback-ms"), Some("-1"));
             } else {
-                assert_eq!(answer.status, StatusCode::SERVICE_UNAVAILABLE);
+                assert_eq!(answer.status, StatusCode::INTERNAL_SERVER_ERROR);
                 assert_eq!(
                     answer.text(),
-                    "{\"type\":\"urn:distlock:lost\",\"title\":\"Interrupted\",\"status\":503,\
+                    "{\"type\":\"urn:distlock:lost\",\"title\":\"Interrupted\",\"status\":500,\
                      \"detail\":\"The request lost its lock. The outcome is unknown; \
                      check before trying again.\"}"
                 );
@@ -229,24 +229,24 @@ async fn lock_lost_before_the_response_has_an_unknown_outcome_with_either_hold()
         });
 
         assert_eq!(door.inside(), 0, "the handler is dropped");
-        assert_eq!(answer.status, StatusCode::SERVICE_UNAVAILABLE, "{hold:?}");
+        assert_eq!(answer.status, StatusCode::INTERNAL_SERVER_ERROR, "{hold:?}");
         assert!(answer.text().contains("The outcome is unknown"), "{hold:?}: {answer:?}");
     }
 }
 
 on_basic_stores! {
-    async fn hold_limit_is_503_and_deadline_exceeded(store: Store) {
+    async fn hold_limit_is_500_and_aborted(store: Store) {
         // The lock must be renewed once to reach its limit, and two seconds are left for that.
         let layer = LockLayer::new(&connected(&store).await, unique_key("layer"))
             .lease(Duration::from_millis(3_000))
             .max_hold(Duration::from_millis(3_100));
 
-        expect(&slow_app(layer, &Door::closed()), (503, "hold-limit", "4")).await;
+        expect(&slow_app(layer, &Door::closed()), (500, "hold-limit", "10")).await;
     }
 }
 
 on_basic_stores! {
-    async fn shut_down_is_503_and_unavailable(store: Store) {
+    async fn shut_down_is_503_and_unavailable_unless_the_handler_has_begun(store: Store) {
         let (client, door) = (store.client(), Door::closed());
         let app = slow_app(LockLayer::new(&client, unique_key("layer")), &door);
         let running = tokio::spawn({
@@ -258,7 +258,7 @@ on_basic_stores! {
         client.shutdown(Duration::from_millis(50)).await.unwrap();
 
         let stopped = running.await.unwrap();
-        assert_eq!(stopped.status, StatusCode::SERVICE_UNAVAILABLE);
+        assert_eq!(stopped.status, StatusCode::INTERNAL_SERVER_ERROR);
         assert!(stopped.text().contains("urn:distlock:shut-down"), "{}", stopped.text());
         assert!(stopped.text().contains("check before trying again"), "{}", stopped.text());
         expect(&app, (503, "shut-down", "14")).await;
@@ -309,7 +309,7 @@ on_basic_stores! {
         door.let_in(1);
 
         let answer = asked.await.unwrap();
-        assert_eq!(answer.status, StatusCode::SERVICE_UNAVAILABLE);
+        assert_eq!(answer.status, StatusCode::INTERNAL_SERVER_ERROR);
         assert!(answer.text().contains("urn:distlock:lost-completed"), "{}", answer.text());
         assert_eq!(door.finished(), 1);
     }
@@ -327,7 +327,7 @@ async fn strict_layer_that_replaces_a_refusal_says_that_the_work_may_not_be_done
     let answer = ask(&Router::new().route("/", on_post(refuse).layer(layer)), post("/")).await;
 
     let text = answer.text();
-    assert_eq!(answer.status, StatusCode::SERVICE_UNAVAILABLE);
+    assert_eq!(answer.status, StatusCode::INTERNAL_SERVER_ERROR);
     assert!(text.contains("urn:distlock:lost-completed"), "{text}");
     assert!(text.contains("may not be done") && !text.contains("Carried out"), "{text}");
 }

@@ -4,23 +4,21 @@ use std::future::pending;
 use std::time::Duration;
 use std::{io, thread};
 
-use axum::Extension;
 use axum::body::Body;
 use axum::routing::post as on_post;
+use axum::{Extension, Router};
 use distlock::layer::{Hold, LockLayer};
 use distlock::settings::OnLost;
 use distlock::{HeldLock, LockClient, LockKey};
 use futures_util::{FutureExt, stream};
+use http::StatusCode;
 use http_body_util::BodyExt;
 use testkit::Store;
 use testkit::http::{Connection, Version, serve};
 use tower::ServiceExt;
 use tower_http::compression::CompressionLayer;
-use tower_http::cors::CorsLayer;
 
 use crate::kit::{LONG, ask, grpc, hold, holds, post, waiters, with_header};
-
-include!("../../examples/recipes/unknown_outcome.rs");
 
 /// The ways in which a response fails after its handler has returned, but before the server has sent anything.
 #[derive(Clone, Copy, Debug)]
@@ -85,9 +83,8 @@ async fn response_whose_lock_ended_in_the_handler_is_rejected_unless_its_body_ma
         match expected {
             Ok(text) => assert_eq!((answer.status.as_u16(), answer.text()), (200, text), "{case}"),
             Err(problem) => {
-                assert_eq!(answer.status, 503, "{case}");
+                assert_eq!(answer.status, 500, "{case}");
                 assert!(answer.text().contains(problem), "{case}: {}", answer.text());
-                assert_eq!(ask(&without_retries(app), post("/")).await.status, 422, "{case}");
             }
         }
     }
@@ -139,7 +136,7 @@ async fn response_that_is_ready_after_max_hold_is_rejected_and_frees_its_lock() 
 
     let answer = ask(&app, post("/")).await;
 
-    assert_eq!(answer.status, 503);
+    assert_eq!(answer.status, 500);
     assert!(answer.text().contains("urn:distlock:hold-limit"), "{}", answer.text());
     assert_eq!(holds(&locks), 0);
 }
@@ -220,7 +217,7 @@ async fn body_that_is_polled_outside_a_runtime_fails_immediately() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn middleware_replaces_only_the_responses_of_interrupted_work() {
+async fn only_interrupted_work_is_answered_with_500() {
     let store = Store::memory();
     let locks = store.client();
     let _held = hold(&locks, "busy").await;
@@ -235,13 +232,12 @@ async fn middleware_replaces_only_the_responses_of_interrupted_work() {
         .route("/limit", on_post(pending::<()>).route_layer(lock("c")))
         .route("/second", on_post(|| second.run(|_| async {})).route_layer(lock("d")))
         .route("/busy", on_post(async || ()).route_layer(lock("busy").wait(LONG)));
-    let app = without_retries(app).layer(CorsLayer::permissive());
 
     for path in ["/lost", "/strict", "/limit"] {
         let answer = ask(&app, post(path)).await;
-        assert_eq!((answer.status.as_u16(), answer.text()), (422, "The outcome is unknown."));
+        assert_eq!(answer.status, 500, "{path}");
+        assert!(answer.text().contains("check before trying again"), "{answer:?}");
         assert_eq!(answer.header("retry-after"), None);
-        assert_eq!(answer.header("access-control-allow-origin"), Some("*"));
     }
     for path in ["/busy", "/second"] {
         assert_eq!(ask(&app, post(path)).await.status, 423);
@@ -249,5 +245,5 @@ async fn middleware_replaces_only_the_responses_of_interrupted_work() {
     assert_eq!(ask(&app, grpc("/lost")).await.header("grpc-status"), Some("10"));
     let shut_down = waiters(&locks, 1).then(|()| locks.shutdown(Duration::ZERO));
     let (waiter, _) = tokio::join!(ask(&app, post("/busy")), shut_down);
-    assert_eq!(waiter.status, 422);
+    assert_eq!(waiter.status, 503);
 }

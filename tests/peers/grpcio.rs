@@ -103,7 +103,7 @@ async fn end_of_the_grace_period_ends_a_stream() {
 
     shop.terminate();
 
-    assert_eq!(client.ask("first", "read"), "UNAVAILABLE SHUT_DOWN");
+    assert_eq!(client.ask("first", "read"), "ABORTED SHUT_DOWN");
     assert!(!shop.exit().await, "`serve` reports what it cut short");
     assert_eq!((shop.printed("committed"), shop.is_locked("tenant:north")), (0, false));
 }
@@ -115,7 +115,7 @@ async fn max_hold_ends_a_stream() {
     let lock = lock.max_hold(Duration::from_secs(3));
     let mut client = client(serve_locked(Server::builder(), &lock, Probe::Echo), &[TOKEN]);
 
-    assert_eq!(follow(&mut client, "main", &["Import", "read"]), "DEADLINE_EXCEEDED HOLD_LIMIT");
+    assert_eq!(follow(&mut client, "main", &["Import", "read"]), "ABORTED HOLD_LIMIT");
 }
 
 /// Sends three rows to a method that reads its whole upload, and then gives the `last` order.

@@ -8,6 +8,7 @@ use std::net::SocketAddr;
 use std::process::Command;
 use std::sync::{Arc, Mutex};
 
+use axum::Router;
 use axum::body::Body;
 use axum::extract::{ConnectInfo, State};
 use axum::routing::post;
@@ -22,15 +23,13 @@ use tower_http::compression::CompressionLayer;
 use crate::program::{Program, java};
 use crate::shop::PATIENCE;
 
-include!("../../examples/recipes/unknown_outcome.rs");
-
 #[tokio::test]
 #[ignore = "needs ./tests/peers/run"]
-async fn printed_middleware_sells_once() {
+async fn interrupted_handler_sells_once() {
     for client in CLIENTS {
         for path in REJECTED {
-            let outcome = buy(client, path, without_retries).await;
-            assert_eq!(outcome, (1, "422".into()), "{client:?} {path}");
+            let outcome = buy(client, path).await;
+            assert_eq!(outcome, (1, "500".into()), "{client:?} {path}");
         }
     }
 }
@@ -40,17 +39,9 @@ async fn printed_middleware_sells_once() {
 async fn streamed_response_sells_once_and_fails() {
     for client in CLIENTS {
         for path in ["/stream", "/compressed"] {
-            let outcome = buy(client, path, |app| app).await;
+            let outcome = buy(client, path).await;
             assert_eq!(outcome, (1, "failed".into()), "{client:?} {path}");
         }
-    }
-}
-
-#[tokio::test]
-#[ignore = "needs ./tests/peers/run"]
-async fn apache_sells_twice_without_the_middleware() {
-    for path in REJECTED {
-        assert_eq!(buy(Client::Apache, path, |app| app).await, (2, "200".into()), "{path}");
     }
 }
 
@@ -58,15 +49,11 @@ async fn apache_sells_twice_without_the_middleware() {
 const REJECTED: [&str; 3] = ["/attribute", "/layer", "/until-body-end"];
 
 /// Has `client` buy once from a new shop. Returns the number of sales, and what the buyer saw.
-async fn buy(
-    client: Client,
-    path: &'static str,
-    middleware: fn(Router) -> Router,
-) -> (usize, String) {
+async fn buy(client: Client, path: &'static str) -> (usize, String) {
     let redis = RedisServer::start();
     let locks = patient(redis.url()).wait(PATIENCE).lease(PATIENCE).connect().await.unwrap();
     let shop = Arc::new(Shop { redis, locks, visitor: Mutex::default(), sales: Mutex::default() });
-    let app = middleware(routes(&shop)).into_make_service_with_connect_info::<SocketAddr>();
+    let app = routes(&shop).into_make_service_with_connect_info::<SocketAddr>();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     tokio::spawn(async { axum::serve(listener, app).await });

@@ -73,7 +73,7 @@ async fn put_is_repeated_after_the_timeout_and_post_is_not() {
 
 #[tokio::test]
 async fn response_that_fails_before_its_first_byte_is_no_success_with_nginx_s_defaults() {
-    for (path, status) in [("/lost-in-the-handler", 503), ("/own-error", 502)] {
+    for (path, status) in [("/lost-in-the-handler", 500), ("/own-error", 502)] {
         let nginx = Nginx::start(&two_instances(downloads()).await, "").await;
 
         let answer = fetch(nginx.address(), post(path)).await.unwrap();

@@ -40,7 +40,6 @@ mod trial;
 mod two_primaries;
 mod user_crate;
 mod warnings;
-mod with_leader;
 
 // Written for a user's crate, so `pub`, and without this workspace's lints.
 #[allow(unreachable_pub)]

@@ -32,7 +32,6 @@ fn recipes_compile_with_the_dependencies_that_their_page_names() {
         ("nightly leader", example("nightly_leader"), "distlock\ntokio".to_owned()),
         ("repeated form", example("repeat_submit"), "distlock\ntokio".to_owned()),
         ("two servers", example("two_servers"), "axum\ndistlock\ntokio".to_owned()),
-        ("with a leader", example("with_leader"), "axum\ndistlock\ntokio".to_owned()),
     ];
 
     for (name, code, dependencies) in crates {

@@ -3,7 +3,6 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use distlock::tasks::Closing;
 use distlock::{LockClient, LockError, LockErrorKind, LockKey, distributed_lock};
 use futures_util::FutureExt;
 use futures_util::future::try_join_all;
@@ -96,42 +95,5 @@ async fn repeat_behind_a_slow_call_is_skipped_only_if_min_hold_is_acquired_first
 
         first.unwrap().unwrap();
         assert_eq!(runs.get(), expected);
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn leader_finishes_its_message_only_inside_serve() {
-    for (is_inside, expected) in [(false, Err(LockErrorKind::ShutDown)), (true, Ok(()))] {
-        let locks = &LockClient::in_memory();
-        let key = LockKey::literal("leader:relay");
-        let last = Cell::new(None);
-        let message = async || {
-            sleep(STEP * 2).await;
-            let sent = locks.lock(LockKey::literal("order")).run(|_| async {}).await;
-            last.set(Some(sent.map_err(|error| error.kind())));
-        };
-        let stop = sleep(STEP * 3);
-        let grace = Duration::from_secs(25);
-
-        if is_inside {
-            let relay = &async |_term, closing: Closing| {
-                while closing.clone().now_or_never().is_none() {
-                    message().await;
-                }
-            };
-            let leader =
-                |closing: Closing| locks.leader(key).run(move |term| relay(term, closing.clone()));
-            locks.serve(stop, grace, leader).await.unwrap();
-        } else {
-            let leader = locks.leader(key).run(|term| async move {
-                while !term.is_stopping() {
-                    message().await;
-                }
-            });
-            let server = |closing: Closing| closing.map(Ok::<(), LockError>);
-            tokio::try_join!(leader, locks.serve(stop, grace, server)).unwrap();
-        }
-
-        assert_eq!(last.get(), Some(expected));
     }
 }

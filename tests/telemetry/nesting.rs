@@ -1,5 +1,8 @@
 //! Warnings about work that the lock around it stops.
 
+use std::cell::Cell;
+use std::time::Duration;
+
 use axum::Router;
 use axum::routing::post;
 use distlock::layer::LockLayer;
@@ -75,4 +78,24 @@ async fn signal_beneath_a_lock_that_cancels_is_logged_once_for_each_async_functi
     for (told, name) in told.iter().zip(["attribute", "run", "guard"]) {
         assert!(told.contains(&format!("lock={name} distlock.outer_key=outer")), "{told}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn signal_beneath_a_job_a_leader_or_attach_is_not_logged() {
+    if testkit::ran_in_own_process() {
+        return;
+    }
+    drop(warnings());
+    let (locks, key, runs) = (LockClient::in_memory(), LockKey::literal, Cell::new(0));
+    let refund = locks.lock(key("refund")).on_lost(OnLost::Signal);
+    let work = || refund.clone().run(async |_| runs.set(runs.get() + 1));
+    let second = Duration::from_secs(1);
+    let detached = locks.lock(key("order")).acquire().await.unwrap().detach(second).await.unwrap();
+
+    locks.attach(&detached).await.unwrap().scope(work()).await.unwrap().unwrap();
+    locks.leader(key("leader")).run(|_| work()).await.unwrap();
+    locks.job(key("job")).every(second).run_once(|_| work()).await.unwrap();
+
+    assert_eq!(runs.get(), 3);
+    assert_eq!(about("on_lost"), [""; 0]);
 }

@@ -12,6 +12,7 @@ use super::LockClient;
 use crate::error::{LockError, LockErrorKind};
 use crate::key::LockKey;
 use crate::options::Release;
+use crate::scope::function_start;
 
 impl LockClient {
     /// Checks that a lock can be taken and renewed now, by doing so with a key of this process that
@@ -54,15 +55,18 @@ impl LockClient {
             let checks = join_all(self.keys_of_other_shards()?.map(check));
             checks.await.into_iter().collect()
         };
-        match timeout(bound, checking).await {
-            Ok(Ok(())) => Ok(()),
-            Ok(Err(error)) if error.kind() != LockErrorKind::Timeout => Err(error),
+        // The test lock protects no work, so only the work around this call counts.
+        let follows_work = function_start::has_begun();
+        let error = match timeout(bound, checking).await {
+            Ok(Ok(())) => return Ok(()),
+            Ok(Err(error)) if error.kind() != LockErrorKind::Timeout => error,
             _ => {
                 let text =
                     format!("the lock store did not grant and renew a lock within {bound:?}");
-                Err(LockError::new(LockErrorKind::Backend, text))
+                LockError::new(LockErrorKind::Backend, text)
             }
-        }
+        };
+        Err(if follows_work { error.after_work() } else { error.before_work() })
     }
 
     async fn take_and_renew(&self, key: LockKey, wait: Duration) -> Result<(), LockError> {

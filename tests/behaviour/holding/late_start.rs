@@ -144,7 +144,9 @@ fn plain_with_fallback(locks: &LockClient, parcel: String) -> String {
 
 frozen_at_grant! {
     async fn async_function(site) {
-        site.assert_refused(cancelling(&site).await);
+        let error = cancelling(&site).await.unwrap_err();
+        assert!(error.is_retryable() && error.http_status() == 503, "no work was done: {error}");
+        site.assert_refused::<()>(Err(error));
     }
 
     async fn async_function_that_only_signals(site) {
@@ -235,10 +237,10 @@ async fn scope_of_a_guard() {
 }
 
 #[tokio::test]
-async fn nested_call() {
+async fn nested_call_of_a_function_that_cancels() {
     let site = Site::new();
 
-    let call = site.lock().run(async |_| {
+    let call = site.locks.lock(key()).run(async |_| {
         freeze();
         signalling(&site).await
     });

@@ -63,7 +63,7 @@ async fn locked_function_is_dropped_when_another_owner_has_the_key(store: Store)
 
     assert_found_at_a_renewal(&error);
     assert_eq!(error.key(), Some(&*key));
-    assert!(error.is_retryable());
+    assert!(!error.is_retryable(), "a retry would repeat what the function has done");
     assert_eq!(inside.now(), 0, "the body is dropped before the error is told");
     assert_eq!(store.owner_of(&key).await.as_deref(), Some("intruder"), "left alone");
 }

@@ -19,3 +19,4 @@ mod reentrancy;
 mod release;
 mod scopes;
 mod second_grant;
+mod signalled;

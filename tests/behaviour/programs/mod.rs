@@ -5,6 +5,7 @@ mod blocking;
 mod cancelled_on_quorum;
 #[cfg(unix)]
 mod forks;
+mod leader_at_shutdown;
 mod misuse;
 pub(crate) mod processes;
 mod program_end;

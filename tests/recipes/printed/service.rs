@@ -32,7 +32,7 @@ impl IntoResponse for Error {
                 (StatusCode::SERVICE_UNAVAILABLE, [("retry-after", "1")]).into_response()
             }
             Self::Other(error) => match error.downcast::<LockError>() {
-                Ok(error) => error.into_response(), // 423 if the lock is busy, 503 if it was lost
+                Ok(error) => error.into_response(), // 423 if the lock is busy, 500 if it was lost
                 Err(error) => {
                     tracing::error!(%error, "request failed");
                     StatusCode::INTERNAL_SERVER_ERROR.into_response()

@@ -36,6 +36,8 @@ pub(crate) struct Turn {
     pub(crate) owners: RefCell<Vec<Arc<str>>>,
     /// Whether the store has lost its lock, which lets others in.
     pub(crate) is_ousted: Cell<bool>,
+    /// Whether its body runs on after a loss.
+    pub(crate) signals: Cell<bool>,
     has_met_a_rival: Cell<bool>,
     /// How many keys its call has.
     key_count: usize,
@@ -57,6 +59,7 @@ pub(crate) struct Chain {
 struct Link {
     key: &'static str,
     limit: u32,
+    signals: bool,
     turn: Weak<Turn>,
     /// The turn that acquired the lock.
     first: Weak<Turn>,
@@ -90,6 +93,7 @@ impl Turn {
             outer,
             owners: RefCell::default(),
             is_ousted: Cell::new(false),
+            signals: Cell::new(false),
             has_met_a_rival: Cell::new(false),
             key_count,
             landing: Cell::new(sim().judge.borrow_mut().key(key).landing),
@@ -104,6 +108,11 @@ impl Turn {
 
     pub(crate) fn is_reentry(&self) -> bool {
         self.outer.is_some()
+    }
+
+    /// Whether it re-enters a lock that `held` knows to be lost, which only `signal` on both calls allows.
+    pub(crate) fn begins_after_a_loss(&self, held: &HeldLock) -> bool {
+        self.signals.get() && self.outer.as_ref().is_some_and(|it| it.signals) && held.is_lost()
     }
 
     /// Whether its call may have to wait for it. A nested call waits only for its [`rivals`](Self::rivals),
@@ -140,11 +149,13 @@ impl Turn {
         } else {
             sim.judge.borrow().owners(self.process, key).cloned().collect()
         });
-        expect_in_store(key, &self.owners.borrow());
+        if !self.begins_after_a_loss(held) {
+            expect_in_store(key, &self.owners.borrow());
+            sim.restarts.expect_no_earlier_holder(self.process, key, &self.owners.borrow());
+        }
         let Landing { for_holders, for_nested_calls } = self.landing.get();
         let lands_at = if self.is_reentry() { for_nested_calls } else { for_holders };
         settling::expect_no_statement(key, lands_at);
-        sim.restarts.expect_no_earlier_holder(self.process, key, &self.owners.borrow());
         sim.judge.borrow_mut().check(&sim);
         let counts = |turn: &Self| turn.has_begun() && (turn.is_reentry() || !turn.is_ousted.get());
         let others = self.rivals().into_iter().filter(|rival| counts(rival)).count();
@@ -187,7 +198,8 @@ impl Chain {
             }
             let mut lineage = turn.outer.as_ref().map_or_else(Vec::new, |it| it.lineage.clone());
             lineage.push(own.clone());
-            chain.links.push(Link { key, limit, turn: own, first: lineage[0].clone(), lineage });
+            let (first, signals) = (lineage[0].clone(), turn.signals.get());
+            chain.links.push(Link { key, limit, signals, turn: own, first, lineage });
         }
         chain
     }
@@ -204,6 +216,12 @@ impl Chain {
     /// How many holders the lock of `key` allows, if the code is inside of it.
     pub(crate) fn limit_of(&self, key: &str) -> Option<u32> {
         self.find(key).map(|link| link.limit)
+    }
+
+    /// Whether a call on `key` that allows `limit` holders may inherit `signal`.
+    pub(crate) fn passes_on_signal(&self, key: &str, limit: u32) -> bool {
+        let caller_of_semaphore = self.links.last().filter(|_| limit != 1 && limit != u32::MAX);
+        self.find(key).or(caller_of_semaphore).is_some_and(|link| link.signals)
     }
 
     /// The keys of the exclusive locks around the code.
