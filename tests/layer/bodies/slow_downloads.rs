@@ -14,7 +14,7 @@ use tower::ServiceExt;
 
 use crate::kit::{LONG, SOON, get};
 
-include!("../recipes/printed/download.rs");
+include!("../../recipes/printed/download.rs");
 
 fn endless(lock: LockLayer) -> Router {
     let chunk = || io::Result::Ok(Bytes::from_static(&[0; 8192]));

@@ -16,12 +16,12 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Server;
 use tonic::{Request, Response, Result, Status, Streaming};
 
-use crate::grpc_streams::ITEM;
+use crate::grpc::streams::ITEM;
 use crate::kit::{Door, grpc};
 use crate::shop::proto::Item;
 use crate::shop::proto::stock_server::{Stock, StockServer};
 
-include!("../recipes/printed/grpc_producer.rs");
+include!("../../recipes/printed/grpc_producer.rs");
 
 #[tokio::test(start_paused = true)]
 async fn closing_a_quiet_stream_releases_its_lock() {
@@ -54,7 +54,7 @@ async fn write_ends_under_the_lock_although_the_stream_was_closed() {
 
 #[tokio::test(start_paused = true)]
 async fn only_keepalive_releases_the_lock_of_a_vanished_client() {
-    let printed = include!("../recipes/printed/grpc_keepalive.rs");
+    let printed = include!("../../recipes/printed/grpc_keepalive.rs");
     for (server, stays_locked) in [(printed, false), (Server::builder(), true)] {
         let mut call = Call::start(server).await;
         call.stay_connected(HOUR).await;

@@ -21,7 +21,7 @@ use tonic::{Code, Request, Result, Status, Streaming};
 use tonic_prost::ProstCodec;
 use tower::ServiceExt;
 
-use crate::grpc::reason;
+use crate::grpc::calls::reason;
 use crate::kit::{self, LONG, connected, with_header};
 use crate::shop::proto::Item;
 use crate::shop::{Probe, TOKEN, serve_locked};

@@ -14,8 +14,8 @@ use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 use tonic_prost::ProstCodec;
 
-use crate::grpc::{connect, reason};
-use crate::grpc_streams::{ITEM, channel, import, signed};
+use crate::grpc::calls::{connect, reason};
+use crate::grpc::streams::{ITEM, channel, import, signed};
 use crate::kit::hold;
 use crate::shop::probe::listen;
 use crate::shop::proto::Item;
@@ -47,18 +47,18 @@ fn page_shows_the_files_that_run() {
     let blocks: Vec<_> = testkit::code_blocks(&page).map(|(_, code)| code).collect();
 
     let files = [
-        include_str!("../recipes/printed/grpc_producer.rs"),
-        include_str!("../recipes/printed/grpc_keepalive.rs"),
-        include_str!("../recipes/printed/grpc_retries.json"),
-        include_str!("../recipes/printed/grpc_own_status.rs"),
+        include_str!("../../recipes/printed/grpc_producer.rs"),
+        include_str!("../../recipes/printed/grpc_keepalive.rs"),
+        include_str!("../../recipes/printed/grpc_retries.json"),
+        include_str!("../../recipes/printed/grpc_own_status.rs"),
     ];
     assert_eq!(blocks[3..], files);
-    let server = include_str!("../../examples/recipes/grpc_server.rs").replace("\n    ", "\n");
+    let server = include_str!("../../../examples/recipes/grpc_server.rs").replace("\n    ", "\n");
     for excerpt in &blocks[..3] {
         assert!(server.contains(excerpt), "the server lacks {excerpt}");
     }
     let recipes = fs::read_to_string(repository().join("examples/recipes/README.md")).unwrap();
-    assert!(recipes.contains(include_str!("../recipes/printed/shop.proto")));
+    assert!(recipes.contains(include_str!("../../recipes/printed/shop.proto")));
 }
 
 #[tokio::test]
@@ -171,7 +171,7 @@ async fn layer_around_a_whole_server_locks_only_the_method_that_it_names() {
 async fn layer_sends_its_own_status_only_for_a_busy_lock() {
     let locks = LockClient::in_memory();
     let lock = LockLayer::new(&locks, "tenant:<header:x-tenant>").max_waiters(0);
-    let lock = include!("../recipes/printed/grpc_own_status.rs");
+    let lock = include!("../../recipes/printed/grpc_own_status.rs");
     let address = serve_locked(Server::builder(), &lock, Probe::Echo);
     let _held = hold(&locks, "tenant:north").await;
 

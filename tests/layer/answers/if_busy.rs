@@ -16,8 +16,8 @@ use http::StatusCode;
 use testkit::eventually;
 use testkit::http::{fetch, serve};
 
+use crate::bodies::request_bodies::{of_size, upload};
 use crate::kit::{ANSWERED, Answer, Door, LONG, SOON, grpc, hold, post, waiters, with_header};
-use crate::request_bodies::{of_size, upload};
 
 const BUSY: (StatusCode, &str) = (StatusCode::CONFLICT, "busy");
 const SHORT: Duration = Duration::from_millis(20);

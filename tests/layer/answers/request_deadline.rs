@@ -9,7 +9,7 @@ use http::StatusCode;
 use testkit::{CommandLog, RedisServer, on_basic_stores, unique_key};
 use tokio::time::{Instant, sleep};
 
-use crate::grpc::{reason, retry_delay};
+use crate::grpc::calls::{reason, retry_delay};
 use crate::kit::{ANSWERED, Door, LONG, ask, connected, grpc, hold, post, slack, with_header};
 
 fn app(layer: LockLayer, door: &Door) -> Router {

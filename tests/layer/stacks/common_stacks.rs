@@ -21,7 +21,7 @@ use tower_http::timeout::TimeoutLayer;
 use tower_http::trace::TraceLayer;
 use tower_http::validate_request::ValidateRequestHeaderLayer;
 
-use crate::grpc::{Probe, connect, incoming};
+use crate::grpc::calls::{Probe, connect, incoming};
 use crate::kit::{Answer, Door, LONG, ask, post, request};
 use crate::stock::CountRequest;
 use crate::stock::stock_server::StockServer;

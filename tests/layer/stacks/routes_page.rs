@@ -20,8 +20,8 @@ use crate::kit::{LONG, ask, grpc, hold, post, with_header};
 fn page_shows_the_files_that_run() {
     let page = fs::read_to_string(repository().join("runtime/docs/http.md")).unwrap();
 
-    assert!(page.contains(include_str!("../recipes/printed/own_response.rs")));
-    assert!(page.contains(include_str!("../recipes/printed/download.rs")));
+    assert!(page.contains(include_str!("../../recipes/printed/own_response.rs")));
+    assert!(page.contains(include_str!("../../recipes/printed/download.rs")));
 }
 
 mod per_user {
@@ -29,7 +29,7 @@ mod per_user {
 
     use super::{Duration, Router, ask, hold, on_post, post};
 
-    include!("../../examples/recipes/per_user.rs");
+    include!("../../../examples/recipes/per_user.rs");
 
     #[tokio::test]
     async fn each_user_has_a_lock_and_a_stranger_is_refused() {
@@ -49,7 +49,7 @@ mod own_response {
 
     use super::{Duration, Router, fetch, hold, on_post, post, serve};
 
-    include!("../recipes/printed/own_response.rs");
+    include!("../../recipes/printed/own_response.rs");
 
     #[tokio::test]
     async fn attribute_and_layer_send_the_same_response() {
@@ -78,7 +78,7 @@ mod own_response {
 }
 
 mod error_format {
-    include!("../../examples/recipes/error_format.rs");
+    include!("../../../examples/recipes/error_format.rs");
 
     pub(super) fn around(app: Router) -> Router {
         with_error_format(app)

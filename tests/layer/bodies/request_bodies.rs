@@ -30,8 +30,8 @@ use crate::kit::{Answer, Door, LONG, ask, grpc, hold, post, waiters, with_header
 // `tests/recipes` runs its `main`.
 #[allow(dead_code)]
 pub(crate) mod readme {
-    include!("../recipes/printed/attribute.rs");
-    include!("../recipes/printed/readme.rs");
+    include!("../../recipes/printed/attribute.rs");
+    include!("../../recipes/printed/readme.rs");
 
     pub(crate) fn service(locks: &LockClient) -> Router {
         app(locks)

@@ -15,7 +15,7 @@ use futures_util::{FutureExt, stream};
 use http::Request;
 use tokio::time::sleep;
 
-use crate::grpc::retry_delay;
+use crate::grpc::calls::retry_delay;
 use crate::kit::{Answer, LONG, ask, grpc, hold, post, waiters};
 
 fn sku(locks: &LockClient) -> LockRequest {

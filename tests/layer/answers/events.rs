@@ -11,8 +11,8 @@ use testkit::logged::ThreadLog;
 use testkit::{Data, RedisServer, eventually};
 use tracing::Level;
 
+use crate::answers::own_answers::rejecting;
 use crate::kit::{SOON, ask, get, hold, post, with_header};
-use crate::own_answers::rejecting;
 
 /// Notes the level, the error and the message of each event of the library.
 struct Notes(ThreadLog);

@@ -1,0 +1,6 @@
+//! Request bodies and streamed responses.
+
+mod refused_uploads;
+pub(crate) mod request_bodies;
+mod slow_downloads;
+mod stalled_uploads;
