@@ -61,7 +61,8 @@ async fn assert_second_write_is_refused(
 async fn buy_over_http(address: SocketAddr, sku_id: u64) -> Option<u32> {
     let uri = format!("/skus/{sku_id}/deduct?work_ms={}", WORK.as_millis());
     let answer = fetch(address, post(&uri)).await.unwrap();
-    if answer.status == 500 {
+    // The shop has refused the write, or the lock was lost under the sale.
+    if answer.status == 503 || answer.status == 500 {
         return None;
     }
     assert_eq!(answer.status, 200, "{answer:?}");

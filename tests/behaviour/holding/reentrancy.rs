@@ -42,7 +42,7 @@ on_every_store! {
     instrumented_task_enters_and_keeps_the_lock,
     instrumented_task_is_dropped_when_the_lock_is_lost,
     nested_call_leaves_the_lease_of_the_outer_one_alone: leases,
-    nested_call_after_the_loss_does_not_enter,
+    nested_call_that_cancels_does_not_enter_after_the_loss,
     another_client_in_the_same_chain_is_another_owner,
     loop_of_nested_calls_ends_with_one_hold,
     next_call_of_the_same_task_is_a_new_hold,
@@ -421,7 +421,7 @@ async fn nested_call_leaves_the_lease_of_the_outer_one_alone(store: Store) {
     outer.await.unwrap();
 }
 
-async fn nested_call_after_the_loss_does_not_enter(store: Store) {
+async fn nested_call_that_cancels_does_not_enter_after_the_loss(store: Store) {
     let (key, client) = (unique_key("nested-lost"), store.client());
     let guard = client
         .on(&key)
@@ -434,7 +434,7 @@ async fn nested_call_after_the_loss_does_not_enter(store: Store) {
     let body = async {
         store.remove(&key).await;
         guard.lost().await;
-        client.on(&key).acquire().await
+        client.on(&key).on_lost(distlock::settings::OnLost::Cancel).acquire().await
     };
     let nested = guard.scope(body).await.unwrap();
 

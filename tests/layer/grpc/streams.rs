@@ -169,7 +169,7 @@ async fn stream_is_cut_off_if_its_client_reads_no_trailers() {
 
 #[tokio::test(start_paused = true)]
 async fn on_rejected_can_change_the_status_of_a_stream_but_not_remove_it() {
-    for (header, code) in [("grpc-status", "9"), ("x-other", "4")] {
+    for (header, code) in [("grpc-status", "9"), ("x-other", "10")] {
         let lock = lock(&LockClient::in_memory(), "import")
             .on_rejected(move |_| http::Response::builder().header(header, "9").body("").unwrap());
 

@@ -1,5 +1,7 @@
 //! Wake-ups that no timer repeats, or only after seconds.
 
+use std::future::pending;
+
 use distlock::{LockClient, LockErrorKind, LockGuard};
 use futures_util::FutureExt;
 use tokio::time::{Instant, sleep};
@@ -85,6 +87,31 @@ fn waiter_is_woken_by_a_release_that_is_retried_after_min_hold() {
         drop(waiter.await.unwrap().unwrap());
         assert!(start.elapsed() < seconds(6), "{:?}", start.elapsed());
     });
+}
+
+/// The store has told the second waiter to give the first one time to take the key.
+#[test]
+fn waiter_gets_a_cut_key_when_it_is_free_though_the_waiter_ahead_has_left() {
+    for leaves_after in [0, 1, 20].map(ms) {
+        play(async |network| {
+            let client = network.client().await;
+            client.lock(key()).name("sale").run(async |_| ()).await.unwrap();
+            let holder = tokio::spawn(client.lock(key()).name("sale").run(|_| pending::<()>()));
+            sleep(ms(1)).await;
+            let first = tokio::spawn(client.lock(key()).acquire());
+            sleep(ms(1)).await;
+            let second = tokio::spawn(network.other().lock(key()).acquire());
+            sleep(ms(1)).await;
+
+            holder.abort();
+            sleep(leaves_after).await;
+            first.abort();
+
+            let start = Instant::now();
+            drop(second.await.unwrap().unwrap());
+            assert!(start.elapsed() < ms(200), "{:?}", start.elapsed());
+        });
+    }
 }
 
 #[test]
