@@ -54,9 +54,7 @@ fn server(locks: &LockClient, shop: Shop) -> Router {
     // whose key is in the message takes its own lock.
     let lock = LockLayer::new(locks, "stock:count:<header:x-tenant>")
         .wait(Duration::from_secs(2))
-        .when(|request| request.uri().path().ends_with("/Count"))
-        // A call takes the lock only after its message has arrived.
-        .buffered();
+        .when(|request| request.uri().path().ends_with("/Count"));
     // The function with the attribute runs to completion, even if the client hangs up.
     let service = FinishLayer::new().named_layer(lock.named_layer(StockServer::new(shop)));
     Server::builder().add_service(service)

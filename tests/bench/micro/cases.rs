@@ -4,8 +4,14 @@ use std::future::{Future, poll_fn};
 use std::hint::black_box;
 use std::task::Poll;
 
+use axum::Router;
+use axum::body::{Body, Bytes};
+use axum::http::Request;
+use axum::routing::post;
+use distlock::layer::LockLayer;
 use distlock::{LockClient, LockKey, LockRequest, lock_key};
 use tokio::task::{JoinSet, yield_now};
+use tower_service::Service;
 
 /// A step that can be repeated.
 #[derive(Debug)]
@@ -23,6 +29,9 @@ pub(crate) static CASES: &[Case] = &[
     Case { name: "poll", run: poll },
     Case { name: "poll-without-lock", run: poll_without_lock },
     Case { name: "queued-call", run: queued_call },
+    Case { name: "request", run: request_with_body::<0> },
+    Case { name: "request-of-200-bytes", run: request_with_body::<200> },
+    Case { name: "request-of-1-mb", run: request_with_body::<1_000_000> },
 ];
 
 /// Rendering the key.
@@ -108,6 +117,20 @@ fn queued_call(iterations: u64) {
             });
         }
         callers.join_all().await;
+    });
+}
+
+/// A request through the layer, whose handler reads a body of `SIZE` bytes.
+fn request_with_body<const SIZE: usize>(iterations: u64) {
+    block_on(async {
+        let lock = LockLayer::new(&LockClient::in_memory(), "stock:lock:<sku_id>");
+        let buy = post(async |body: Bytes| drop(black_box(body))).route_layer(lock);
+        let mut app: Router = Router::new().route("/{sku_id}", buy).with_state(());
+        let data = Bytes::from(vec![0; SIZE]);
+        for _ in 0..iterations {
+            let request = Request::post("/7").body(Body::from(data.clone())).expect("a valid path");
+            assert!(app.call(request).await.is_ok_and(|response| response.status() == 200));
+        }
     });
 }
 

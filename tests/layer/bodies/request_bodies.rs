@@ -60,7 +60,7 @@ async fn send(address: SocketAddr, version: Version, request: Request) -> Answer
 }
 
 /// Sends the head of an HTTP/1 request with these `headers`.
-async fn send_head(address: SocketAddr, headers: &str) -> BufReader<TcpStream> {
+pub(super) async fn send_head(address: SocketAddr, headers: &str) -> BufReader<TcpStream> {
     let mut socket = TcpStream::connect(address).await.unwrap();
     let head = format!("POST / HTTP/1.1\r\nhost: localhost\r\n{headers}\r\n\r\n");
     socket.write_all(head.as_bytes()).await.unwrap();
@@ -68,7 +68,7 @@ async fn send_head(address: SocketAddr, headers: &str) -> BufReader<TcpStream> {
 }
 
 /// Reads the head of an HTTP/1 response, and returns its status.
-async fn next_status(socket: &mut BufReader<TcpStream>) -> u16 {
+pub(super) async fn next_status(socket: &mut BufReader<TcpStream>) -> u16 {
     let mut head = String::new();
     while !head.ends_with("\r\n\r\n") {
         assert_ne!(socket.read_line(&mut head).await.unwrap(), 0, "{head}");

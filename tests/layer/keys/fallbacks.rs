@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::routing::{any, post as on_post};
-use distlock::layer::LockLayer;
-use distlock::{HeldLock, LockClient};
+use distlock::layer::{LockLayer, RequestHead};
+use distlock::{HeldLock, LockClient, LockKey};
 use http::StatusCode;
 use tower::{Layer, ServiceBuilder};
 use tower_http::trace::TraceLayer;
@@ -86,4 +86,25 @@ async fn unknown_path_does_not_use_up_min_hold_but_the_work_of_a_fallback_does()
     assert_eq!(ask(&missing, post("/wp-login.php")).await.status, 404);
     assert_eq!(ask(&at_work, post("/send")).await.status, 200);
     assert_eq!(ask(&at_work, post("/send")).await.status, 423);
+}
+
+#[tokio::test(start_paused = true)]
+async fn unknown_paths_do_not_crowd_out_the_users_of_a_route() {
+    let locks = LockClient::in_memory();
+    let by_function = LockLayer::with_key(&locks, |_: &RequestHead<'_>| LockKey::literal("shop"));
+    for lock in [by_function, LockLayer::new(&locks, "shop")] {
+        let app = Router::new().route("/buy", on_post(async || ())).layer(lock.max_waiters(5));
+        let held = hold(&locks, "shop").await;
+        let send = |path| {
+            let app = app.clone();
+            tokio::spawn(async move { ask(&app, post(path)).await.status })
+        };
+        let (scans, user) = ([(); 5].map(|()| send("/wp-login.php")), send("/buy"));
+        tokio::time::sleep(Duration::from_secs(1)).await;
+
+        held.release().await.unwrap();
+
+        assert_eq!(user.await.unwrap(), 200);
+        futures_util::future::join_all(scans).await;
+    }
 }

@@ -1,5 +1,6 @@
 //! A placeholder without a type locks the value as it was sent, and as a handler would read it.
 
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use axum::Router;
@@ -73,6 +74,57 @@ async fn request_locks_its_own_spelling_and_the_usual_one() {
     for (template, route, uri, keys) in cases {
         locks_each(&locks, &app(&locks, template, route), &post(uri).map(drop), keys).await;
     }
+}
+
+#[tokio::test]
+async fn uuid_of_only_digits_locks_its_spelling_with_hyphens() {
+    let locks = LockClient::in_memory();
+    for uuid in ["12345678-1234-4234-8234-123456789012", "00000000-0000-0000-0000-000000000007"] {
+        let simple = uuid.replace('-', "");
+        let keys = [&format!("k:{simple}"), &*format!("k:{uuid}")];
+        let request = post(&format!("/{simple}")).map(drop);
+
+        locks_each(&locks, &app(&locks, "k:<id>", "/{id}"), &request, &keys).await;
+    }
+}
+
+testkit::on_every_store! {
+    tokens_rise_across_the_spellings_of_one_id,
+}
+
+async fn tokens_rise_across_the_spellings_of_one_id(store: testkit::Store) {
+    let (template, locks) = (format!("{}:<id>", unique_key("layer")), connected(&store).await);
+    let token = async |held: HeldLock| held.fencing_token().await.unwrap().get().to_string();
+    let layer = LockLayer::new(&locks, template).fencing().wait(LONG);
+    let app = Router::new().route("/{id}", on_post(token).route_layer(layer));
+
+    let mut tokens = Vec::<u64>::new();
+    for id in ["/7", "/7", "/007", "/07", "/7", "/007"] {
+        tokens.push(ask(&app, post(id)).await.text().parse().unwrap());
+    }
+
+    assert!(tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn token_of_a_padded_id_is_above_that_of_the_holder_that_it_waited_for() {
+    let (store, tokens) = (testkit::Store::memory(), Arc::new(Mutex::new(Vec::new())));
+    let seen = tokens.clone();
+    let record = async move |held: HeldLock| {
+        let token = held.fencing_token().await.unwrap();
+        seen.lock().unwrap().push(token);
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    };
+    let ask_new_instance = async |id| {
+        let layer = LockLayer::new(&store.client(), "k:<id>").fencing();
+        let app = Router::new().route("/{id}", on_post(record.clone()).route_layer(layer));
+        ask(&app, post(id)).await
+    };
+
+    join_all(["/7", "/7", "/007", "/7", "/07", "/007"].map(ask_new_instance)).await;
+
+    let tokens = tokens.lock().unwrap();
+    assert!(tokens.len() == 6 && tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
 }
 
 #[tokio::test]

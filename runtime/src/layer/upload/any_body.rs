@@ -9,6 +9,17 @@ use axum_core::body::Body as AxumBody;
 #[cfg(feature = "tonic")]
 use http_body_util::BodyExt;
 
+/// Whether a body of the type `B` can be [taken](take).
+#[cfg(feature = "axum")]
+pub(crate) fn fits<B: 'static>() -> bool {
+    let is = |known| std::any::TypeId::of::<B>() == known;
+    #[cfg(feature = "tonic")]
+    if is(std::any::TypeId::of::<tonic::body::Body>()) {
+        return true;
+    }
+    is(std::any::TypeId::of::<AxumBody>())
+}
+
 /// Takes the body out of `place`, if its type lets another body be [`put`] there.
 pub(crate) fn take(place: &mut dyn Any) -> Option<AxumBody> {
     #[cfg(feature = "tonic")]
