@@ -87,7 +87,8 @@ async fn refusals_in_a_leaders_work_and_outside_of_locks_are_not_reported() {
     let locks = LockClient::in_memory();
     let outcome = Cell::new(None);
     let leader = locks.leader(LockKey::literal("leader")).run(|_| async {
-        outcome.set(Some(charge_and_ship(locks.clone()).await));
+        sleep(2 * SECOND).await;
+        outcome.set(Some(ship(&locks).await));
     });
 
     tokio::join!(leader, serve(&locks)).0.unwrap();
