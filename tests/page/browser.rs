@@ -118,6 +118,13 @@ impl Browser {
         }
     }
 
+    /// Sets the width of the window.
+    pub(crate) fn resize(&mut self, width: u32) {
+        let size =
+            json!({ "width": width, "height": 800, "deviceScaleFactor": 1, "mobile": false });
+        self.call("Emulation.setDeviceMetricsOverride", &size);
+    }
+
     /// The problems that the browser has reported so far: policy violations, missing files and
     /// script errors.
     pub(crate) fn problems(&mut self) -> &[String] {

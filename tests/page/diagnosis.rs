@@ -17,7 +17,7 @@ use crate::{PATIENCE, app, page_of};
 /// Resolves when the page has shown two more answers.
 const REFRESHED: &str = "(async () => { await load(); await load(); })()";
 
-async fn connected(url: String, name: &str) -> LockClient {
+pub(crate) async fn connected(url: String, name: &str) -> LockClient {
     testkit::patient(url).instance(name).wait(PATIENCE).lease(PATIENCE).connect().await.unwrap()
 }
 

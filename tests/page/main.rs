@@ -10,9 +10,11 @@ use distlock::settings::LockClientBuilder;
 mod browser;
 mod diagnosis;
 mod in_browser;
+mod operating;
 mod requests;
 mod sample;
 mod search;
+mod truth;
 
 /// An application with the page.
 fn app(page: LocksPage) -> Router {

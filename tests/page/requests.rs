@@ -31,7 +31,7 @@ pub(crate) async fn locks(app: &Router, query: &str) -> Value {
 }
 
 /// Sends an unlock request as the page's script does, with `site` as `Sec-Fetch-Site`.
-async fn unlock(app: &Router, lock: &Value, site: &str) -> (StatusCode, String) {
+pub(crate) async fn unlock(app: &Router, lock: &Value, site: &str) -> (StatusCode, String) {
     let encoded = |field: &Value| {
         let text = field.as_str().unwrap();
         text.bytes().map(|byte| format!("%{byte:02x}")).collect::<String>()

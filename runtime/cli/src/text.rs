@@ -50,9 +50,9 @@ pub(crate) fn pad(text: &str, columns: usize) -> String {
     format!("{text}{}", " ".repeat(columns.saturating_sub(text.width())))
 }
 
-/// The owner's instance name, or the start of the raw value if another program wrote it.
+/// The owner's instance name, or a description if another program wrote it.
 pub(crate) fn who(owner: &LockOwner) -> String {
-    owner.instance().map_or_else(|| cut(&visible(owner.as_str()), 72), visible)
+    owner.instance().map_or_else(|| cut(&visible(&owner.to_string()), 72), visible)
 }
 
 pub(crate) fn kind(kind: LockKind) -> String {

@@ -6,14 +6,15 @@ use std::time::Duration;
 
 use crate::backend::{Holder, Occupancy};
 use crate::options::LockKind;
-use crate::util::instance::instance_of;
+use crate::util::instance::{instance_of, shown_owner};
 
 /// The owner of a lock, or of a client's entry in its queue. Callers that pass a lock on within a
 /// process share one.
 ///
 /// Its text is `<instance>/<id>`, where the instance is `<host>:<process id>` unless the client
 /// [has another name](crate::settings::LockClientBuilder::instance). For another program's lock, it
-/// is the value that the program stored.
+/// is the value that the program stored. That value may be a secret, so only [`as_str`](Self::as_str)
+/// returns it: `Display` and `Debug` show a description.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct LockOwner(Arc<str>);
 
@@ -209,13 +210,13 @@ impl LocalWait {
 
 impl fmt::Display for LockOwner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
+        f.write_str(&shown_owner(&self.0))
     }
 }
 
 impl fmt::Debug for LockOwner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(&self.0, f)
+        fmt::Debug::fmt(&shown_owner(&self.0), f)
     }
 }
 

@@ -10,27 +10,39 @@ use serde_json::json;
 
 use super::data::milliseconds;
 use super::form::field;
-use crate::client::UnlockTarget;
-use crate::error::LockErrorKind;
+use crate::client::{LockHolder, UnlockTarget};
+use crate::error::{LockError, LockErrorKind};
+use crate::hold::refusal;
 use crate::survey::Monitor;
+use crate::util::instance::is_foreign;
 
-/// Force-unlocks the holder named in `body`: `key=..&owner=..`, both as stored. Returns JSON on
+/// Force-unlocks the holder named in `body`: `key=..&owner=..`, both as the page shows them. Returns JSON on
 /// success, or a message for the viewer.
 ///
 /// If the call is dropped, the holder may or may not have lost the lock.
 pub(super) async fn unlock<B: Body>(monitor: &Monitor, body: B) -> Result<String, Rejection> {
     let body = read(body).await?;
-    let (Some(key), Some(owner)) = (field(&body, "key"), field(&body, "owner")) else {
+    let (Some(key), Some(mut owner)) = (field(&body, "key"), field(&body, "owner")) else {
         return Err(rejection(StatusCode::BAD_REQUEST, "the request must name a key and an owner"));
     };
-    let target = UnlockTarget::owner_of(&key, &owner);
-    let unlocked = monitor.client().force_unlock(target).await.map_err(|error| {
+    let failed = |error: LockError| {
         let status = match error.kind() {
             LockErrorKind::Backend => StatusCode::SERVICE_UNAVAILABLE,
             _ => StatusCode::CONFLICT,
         };
         Rejection { status, reason: error.to_string() }
-    })?;
+    };
+    // The viewer has only a description of another program's value.
+    if is_foreign(&owner) {
+        let status = monitor.client().look(&(*key).into()).await;
+        let status = status.map_err(|error| failed(refusal::store(error)))?;
+        let mut stored = status.holders().iter().map(LockHolder::owner);
+        owner = stored
+            .find(|it| it.to_string() == owner)
+            .map_or(owner, |it| it.as_str().to_owned().into());
+    }
+    let target = UnlockTarget::owner_of(&key, &owner);
+    let unlocked = monitor.client().force_unlock(target).await.map_err(failed)?;
     monitor.forget_owner(&key, &owner);
     let may_run_ms = milliseconds(unlocked.may_run_for());
     Ok(json!({ "was_held": unlocked.was_held(), "may_run_ms": may_run_ms }).to_string())

@@ -2,6 +2,8 @@
 
 use std::fmt::{self, Debug, Display, Write};
 
+use percent_encoding::percent_decode_str;
+
 /// A value whose `Display` neither ends the line nor steers a terminal.
 pub(crate) struct OneLine<T>(pub(crate) T);
 
@@ -15,6 +17,15 @@ pub fn is_invisible(sign: char) -> bool {
         || matches!(u32::from(sign),
             0xad | 0x61c | 0x180e | 0x200b..=0x200f | 0x2028..=0x202e | 0x2060..=0x206f | 0xfeff
             | 0xfff9..=0xfffb | 0xe0000..=0xe007f)
+}
+
+/// Whether somebody who searches for `text` means `field`. Case is ignored, and so is the percent-encoding
+/// that a template gives to a value.
+pub(crate) fn has_text(field: &str, text: &str) -> bool {
+    // Upper case, since a Greek word's last letter has a lower case of its own.
+    let text = text.to_uppercase();
+    let has_it = |field: &str| field.to_uppercase().contains(&text);
+    has_it(field) || field.contains('%') && has_it(&percent_decode_str(field).decode_utf8_lossy())
 }
 
 impl<T: Display> Display for OneLine<T> {

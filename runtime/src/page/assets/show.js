@@ -11,8 +11,12 @@ function showText(node, text) {
   node.shownText = text;
   const parts = [];
   let plain = "";
-  for (const character of text) {
-    if (!SIGNS.test(character)) {
+  // In a key, a space would vanish at either end or beside another one, and other blanks look like it.
+  const isKey = node.classList.contains("key");
+  const characters = [...text];
+  for (const [at, character] of characters.entries()) {
+    const isLoneSpace = character === " " && [at - 1, at + 1].every((near) => /\S/u.test(characters[near] ?? ""));
+    if (!SIGNS.test(character) && !(isKey && /\s/u.test(character) && !isLoneSpace)) {
       plain += character;
       continue;
     }
