@@ -3,6 +3,8 @@
 use std::net::Ipv4Addr;
 
 use testkit::{PostgresServer, Proxy, free_port, patient, postgres_query};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
+use tokio::net::{TcpListener, TcpStream};
 
 use super::{client, start_with_tls, value};
 use crate::access::tls::Authority;
@@ -66,6 +68,31 @@ async fn wrong_password_is_not_sent_again_in_the_clear() {
 
     assert!(error.to_string().contains("authentication failed"), "{error}");
     assert_eq!(proxy.connections(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn plain_password_is_not_sent_in_the_clear_after_a_dropped_handshake() {
+    let (server, port) = start("host all app all password").await;
+    let relay = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("postgres://app:secret@{}/postgres", relay.local_addr().unwrap());
+    tokio::spawn(async move {
+        // It accepts the first request for TLS, and hangs up on the handshake.
+        let (mut first, _) = relay.accept().await.unwrap();
+        first.read_exact(&mut [0; 8]).await.unwrap();
+        first.write_all(b"S").await.unwrap();
+        first.read_u8().await.unwrap();
+        drop(first);
+        while let Ok((mut client, _)) = relay.accept().await {
+            let mut server = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await.unwrap();
+            tokio::spawn(async move { copy_bidirectional(&mut client, &mut server).await });
+        }
+    });
+
+    let _held = patient(url).build().unwrap().on("k").wait(LONG).acquire().await.unwrap();
+
+    let clear = "SELECT count(*) FROM pg_stat_ssl JOIN pg_stat_activity USING (pid) \
+                 WHERE usename = 'app' AND NOT ssl";
+    assert_eq!(value(&server.url_at(port, "postgres"), clear), "0");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
