@@ -140,13 +140,29 @@ async fn unusual_namespace_is_used_exactly_as_written() {
 #[cfg_attr(not(feature = "full"), ignore = "needs every driver: --features full")]
 fn hosts_after_the_path_are_refused() {
     for start in ["zookeeper://app:PW@", "etcd://app:PW@"] {
-        for hosts in ["a:2181/shop,b:2181/shop", "a/shop;b/shop", "a:2181/,b:2181/"] {
+        for hosts in [
+            "a:2181/shop,b:2181/shop",
+            "a/shop;b/shop",
+            "a:2181/,b:2181/",
+            "a:2181/shop b:2181/shop",
+        ] {
             let error = refusal_of(&format!("{start}{hosts}"));
             assert!(error.contains("list all hosts first"), "{error}");
         }
         for hosts in ["a:2181,b:2181/shop", "a:2181/shop%2Cb:2181/shop"] {
             LockClient::builder().url(format!("{start}{hosts}")).build().unwrap();
         }
+    }
+}
+
+/// Otherwise tests and production would share their locks, and the ticks of their jobs.
+#[test]
+fn prefix_for_keys_in_a_url_is_refused_unless_the_builder_has_a_namespace() {
+    for name in ["namespace", "keyPrefix", "key_prefix", "prefix"] {
+        let url = format!("redis://:PW@db/?{name}=prod");
+        let error = refusal_of(&url);
+        assert!(error.contains(name) && error.contains("on the builder"), "{error}");
+        LockClient::builder().url(url).namespace("prod").build().unwrap();
     }
 }
 
