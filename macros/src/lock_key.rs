@@ -8,8 +8,8 @@ use syn::{LitStr, Path, Result, Token};
 use crate::crate_path::{parse_crate, private_module};
 use crate::diagnostics::Errors;
 use crate::key;
+use crate::mistakes;
 use crate::placeholder::Scope;
-use crate::warnings;
 
 pub(crate) fn lock_key(input: TokenStream) -> TokenStream {
     let Input { path, receiver, template } = match parse.parse2(input) {
@@ -21,7 +21,7 @@ pub(crate) fn lock_key(input: TokenStream) -> TokenStream {
     let scope = Scope::Open { receiver: receiver.as_ref() };
     let key = key::expand(&template, &scope, &private, &mut errors);
     match (key, errors.into_tokens()) {
-        (Some(key), None) => match warnings::of_template(&template, &[], &private) {
+        (Some(key), None) => match mistakes::of_template(&template, &[], &private) {
             Some(warning) => quote!({ #warning #key }),
             None => key,
         },
