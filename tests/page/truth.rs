@@ -47,7 +47,8 @@ async fn hot_lock_is_shown_at_every_refresh() {
     for name in ["web-1", "web-2", "web-3"] {
         instances.push(connected(server.url(), name).await);
     }
-    for buyer in instances.iter().cycle().take(12).cloned() {
+    for at in 0..12 {
+        let buyer = instances[at % 3].clone();
         tokio::spawn(async move {
             let sale = || buyer.lock(lock_key!("stock")).run(|_| sleep(Duration::from_millis(20)));
             while sale().await.is_ok() {}

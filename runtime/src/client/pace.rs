@@ -30,7 +30,7 @@ pub(crate) enum Lister {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Pace {
+pub(super) struct ScanThrottle {
     lister: Lister,
     /// When the next page is due.
     page_at: Timestamp,
@@ -45,7 +45,7 @@ pub(super) struct Pace {
 
 type Locks = Vec<(Arc<str>, Vec<Holder>)>;
 
-impl Pace {
+impl ScanThrottle {
     pub(super) fn new(lister: Lister) -> Self {
         Self { lister, ..Self::default() }
     }
@@ -151,7 +151,7 @@ mod tests {
 
     #[test]
     fn pause_follows_the_traffic_of_the_part_that_is_listed() {
-        let (mut pace, mut now) = (Pace::default(), Timestamp::ZERO);
+        let (mut pace, mut now) = (ScanThrottle::default(), Timestamp::ZERO);
         for (part, count, pause_ms) in [
             ("a", Some(50_000), 35),
             ("a", Some(60_000), 500),

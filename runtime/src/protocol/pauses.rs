@@ -14,7 +14,7 @@ use crate::util::instance::limit_of;
 
 /// The timing of a contender.
 #[derive(Clone, Copy, Debug, Hash)]
-pub(crate) struct Pace {
+pub(crate) struct ContenderTiming {
     /// The time allowed to confirm a grant, or to take an offer.
     pub(crate) claim: Duration,
     /// Whether the store announces grants. If not, the contender asks more often.
@@ -27,7 +27,7 @@ pub(crate) struct Pace {
     pub(crate) confirms_early: bool,
 }
 
-impl Pace {
+impl ContenderTiming {
     pub(crate) fn new(claim: Duration) -> Self {
         Self {
             claim,
@@ -88,7 +88,13 @@ impl Pauses {
     }
 
     /// Records the holders that two successive replies have named.
-    pub(super) fn note_holders(&mut self, pace: Pace, before: &str, after: &str, now: Timestamp) {
+    pub(super) fn note_holders(
+        &mut self,
+        pace: ContenderTiming,
+        before: &str,
+        after: &str,
+        now: Timestamp,
+    ) {
         // Of several holders, the store names the one whose lease ends last, so each renewal looks like a
         // new holder. Only the first such change counts, or a standby would poll quickly for ever.
         let may_be_renewal = || limit_of(before).is_some() && limit_of(after).is_some();
@@ -113,7 +119,7 @@ impl Pauses {
     /// back ask a little later, so that the order of the queue is kept after a crash.
     pub(super) fn in_queue(
         &mut self,
-        pace: Pace,
+        pace: ContenderTiming,
         place: Place,
         now: Timestamp,
         chance: Chance,
@@ -244,7 +250,7 @@ mod tests {
     /// A contender's first hundred pauses, in milliseconds and without jitter.
     fn pauses_on(store: Store) -> Vec<u128> {
         let (mut now, lease) = (Timestamp::ZERO, Duration::from_secs(30));
-        let pace = Pace { announced: store.announces, ..Pace::new(lease) };
+        let pace = ContenderTiming { announced: store.announces, ..ContenderTiming::new(lease) };
         let mut contender = Contender::new(Lock::new("stock".into(), "a/1".into()), now, pace);
         let poll = |number| {
             assert_eq!(contender.step(now, Some(lease)), ContenderStep::Contend(lease));

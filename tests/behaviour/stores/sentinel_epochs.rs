@@ -188,6 +188,24 @@ fn url(links: &[Proxy]) -> String {
 }
 
 /// Starts a sentinel from the file that it would have saved after the failover `epoch` to `primary`.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn distant_sentinels_that_spell_the_primary_differently_cause_no_pause() {
+    let primary = RedisServer::start();
+    let sentinels = ["127.0.0.1", "localhost", "localhost"]
+        .map(|host| RedisServer::sentinel(free_port(), &configuration(host, &primary, 1), &[]));
+    let links = links_to(&sentinels);
+    links[1..].iter().for_each(|link| link.delay_replies(ms(150)));
+    // With the default timeout, it connects before the distant sentinels have answered.
+    let locks = patient(url(&links)).connect_timeout(ms(1_000)).lease(LONG).build().unwrap();
+    let _held = locks.on("held").wait(LONG).acquire().await.unwrap();
+
+    // Shorter than a pause. The calls go on beyond the time in which a new epoch is trusted.
+    for _ in 0..40 {
+        locks.on(&unique_key("short")).wait(ms(1_500)).run(async |_| ()).await.unwrap();
+        tokio::time::sleep(ms(200)).await;
+    }
+}
+
 fn sentinel(primary: &RedisServer, epoch: u64) -> RedisServer {
     RedisServer::sentinel(free_port(), &configuration("127.0.0.1", primary, epoch), &[])
 }

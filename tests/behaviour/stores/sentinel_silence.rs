@@ -3,7 +3,7 @@
 //! The stage `network` tests this with a real partition.
 
 use distlock::{LockClient, LockErrorKind};
-use testkit::{RedisServer, SentinelSetup, eventually, patient, unique_key};
+use testkit::{Proxy, RedisServer, SentinelSetup, eventually, patient, unique_key};
 use tokio::task::block_in_place;
 use tokio::time::{Instant, sleep};
 
@@ -106,6 +106,23 @@ async fn locks_go_on_without_a_replica_if_the_sentinels_only_end_their_connectio
         sleep(ms(20)).await;
     }
     assert!(!guard.is_lost());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
+async fn new_client_is_served_without_a_replica_if_most_sentinels_are_only_far_away() {
+    let setup = block_in_place(SentinelSetup::start);
+    replicas(&setup).iter().for_each(|replica| replica.kill());
+    let links = Vec::from_iter(setup.sentinels().iter().map(|it| Proxy::start(it.address())));
+    links[1..].iter().for_each(|link| link.delay_replies(ms(150)));
+    let hosts = Vec::from_iter(links.iter().map(|link| link.address().to_string())).join(",");
+
+    for _ in 0..3 {
+        // With the default timeout, it connects before the distant sentinels have answered.
+        let locks = patient(setup.url().replace(&setup.hosts(), &hosts));
+        let locks = locks.connect_timeout(ms(1_000)).build().unwrap();
+        assert!(locks.on(&unique_key("new")).try_acquire().await.unwrap().is_some());
+    }
 }
 
 /// The name may stand for several sentinels, of which only the one that was reached is down.

@@ -175,7 +175,7 @@ const MISSING_RIGHTS: &[&[&str]] = &[
     &["-@all"],
 ];
 const HOUR: i64 = 3_600_000;
-/// The TTL that the library gives the keys of a queue: its `Pace::KEEP_PLACE`.
+/// The TTL that the library gives the keys of a queue: its `ContenderTiming::KEEP_PLACE`.
 const QUEUE_TTL: Duration = Duration::from_secs(15);
 /// The reply of `PTTL` for a key that never expires.
 const NO_TTL: i64 = -1;

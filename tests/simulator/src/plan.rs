@@ -301,7 +301,7 @@ const CONNECT_TIMEOUT: Duration = ms(1_000);
 const RESPONSE_TIMEOUT: Duration = ms(1_000);
 
 /// The longest pause before a failed request is repeated, however long the lease is.
-pub(crate) const LONGEST_BACKOFF: Duration = ms(1_500);
+const LONGEST_BACKOFF: Duration = ms(1_500);
 
 const TEN_MINUTES: Duration = Duration::from_secs(600);
 const HOUR: Duration = Duration::from_secs(3_600);

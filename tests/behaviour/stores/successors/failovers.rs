@@ -1,5 +1,6 @@
 //! A primary dies, and its successor lacks the latest locks.
 
+use distlock::LockClient;
 use testkit::{Cluster, Data, Plan, Proxy, RedisServer, SentinelSetup, patient, unique_key};
 use tokio::task::block_in_place;
 use tokio::time::sleep;
@@ -92,6 +93,44 @@ async fn holders_stop_before_the_successor_at_the_same_address_grants_their_lock
     };
 
     assert_eq!(tokio::join!(overlaps(&rival, &holders), failover).0, 0);
+}
+
+/// These holders retry as they do in production, and each is at another point of a try when the outage ends.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
+async fn holders_with_long_timeouts_stop_first_after_an_outage_that_swallows_packets() {
+    let [primary, successor] = [(); 2].map(|()| RedisServer::start());
+    let connect = async |path: &Proxy| {
+        let builder = LockClient::builder().url(path.url()).lease(ms(40_000));
+        builder.connect_timeout(ms(3_000)).response_timeout(ms(3_000)).connect().await.unwrap()
+    };
+    let paths = [(); HOLDERS + 1].map(|()| Proxy::start(primary.address()));
+    let (rival, mut holders) = (connect(&paths[HOLDERS]).await, Vec::new());
+    for path in &paths[..HOLDERS] {
+        let locks = connect(path).await;
+        let guard = locks.on(&unique_key("failover")).acquire().await.unwrap();
+        // This opens its connection for renewals, so that it notices the cut.
+        locks.listen();
+        holders.push((guard, locks));
+    }
+    let is_open = async || paths[..HOLDERS].iter().all(|path| path.connections() > 1);
+    testkit::eventually("the holders listen", crate::common::LONG, is_open).await;
+    for path in &paths {
+        path.blackhole();
+        path.cut();
+        sleep(ms(700)).await;
+    }
+    for _ in 0..2 {
+        rival.on("down").try_acquire().await.unwrap_err();
+    }
+
+    primary.kill();
+    for path in &paths {
+        path.heal();
+        path.lead_to(successor.address());
+    }
+
+    assert_eq!(overlaps(&rival, &holders).await, 0);
 }
 
 const HOLDERS: usize = 6;

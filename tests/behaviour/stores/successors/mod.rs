@@ -13,7 +13,7 @@ use crate::common::{LONG, LockText, ms};
 
 /// Holds each key with a `LockClient` of its own, so that each finds the next server at its own time.
 ///
-/// These holders retry every 0.6 s instead of 1.5 s, which leaves room for the delays of a busy machine.
+/// These holders retry every 0.6 s instead of every second, which leaves room for the delays of a busy machine.
 async fn hold(url: &str, keys: &[String]) -> Vec<(LockGuard, LockClient)> {
     let hold = async |key: &String| {
         let locks = patient(url).__renew_often().lease(ms(12_000)).connect().await.unwrap();

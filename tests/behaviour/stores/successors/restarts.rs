@@ -37,6 +37,101 @@ async fn overlaps_after_losing_data(server: &RedisServer, scheme: &str) -> usize
     tokio::join!(overlaps(&rival, &holders), heal).0
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn process_that_starts_during_the_outage_lets_the_holder_stop_first() {
+    let server = RedisServer::start();
+    let proxy = Proxy::start(server.address());
+    let holders = hold(&proxy.url(), &[unique_key("restart")]).await;
+    proxy.stall();
+    block_in_place(|| server.kill());
+    let rival = patient(server.url()).build().unwrap();
+    rival.on("down").wait(ms(1_500)).acquire().await.unwrap_err();
+
+    block_in_place(|| server.restart(Data::Lost));
+
+    let heal = async {
+        sleep(ms(500)).await;
+        proxy.heal();
+    };
+    assert_eq!(tokio::join!(overlaps(&rival, &holders), heal).0, 0);
+}
+
+/// Dragonfly has no `run_id`, and Garnet's `master_replid` is all zeros.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn server_with_only_one_of_its_two_ids_pauses_after_a_restart() {
+    let as_dragonfly: fn(&str) -> String = |frame| frame.replace("run_id:", "own_id:");
+    let as_garnet = |frame: &str| match frame.split_once("master_replid:") {
+        Some((before, id)) => format!("{before}master_replid:{:040}{}", 0, &id[40..]),
+        None => frame.to_owned(),
+    };
+    for imitate in [as_dragonfly, as_garnet] {
+        let server = RedisServer::start();
+        let path = Proxy::start(server.address());
+        let endpoint = Imitation::of_replies(path.address(), move |frame| imitate(&frame));
+        let locks = patient(endpoint.url()).connect().await.unwrap();
+
+        assert!(pauses_after(&locks, &server, || server.restart(Data::Lost)).await);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn append_only_file_is_not_trusted_on_a_promoted_replica_or_with_io_threads() {
+    for (usual, risky) in [
+        ("second_repl_offset:-1", "second_repl_offset:77"),
+        ("io_threads_active:0", "io_threads_active:1"),
+    ] {
+        let server = RedisServer::durable();
+        let path = Proxy::start(server.address());
+        let endpoint = Imitation::of_replies(path.address(), move |it| it.replace(usual, risky));
+        let locks = patient(endpoint.url()).connect().await.unwrap();
+
+        assert!(pauses_after(&locks, &server, || server.restart(Data::Kept)).await, "{risky}");
+    }
+}
+
+/// The manual states this limit. The second start finds the file that the first has made.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn two_starts_in_a_row_after_a_lost_file_cause_no_pause() {
+    let server = RedisServer::durable();
+    let proxy = Proxy::start(server.address());
+    let locks = patient(proxy.url()).connect().await.unwrap();
+    let unseen_start = || {
+        proxy.refuse();
+        server.restart(Data::Lost);
+        server.restart(Data::Kept);
+        proxy.heal();
+    };
+
+    assert!(!pauses_after(&locks, &server, unseen_start).await);
+}
+
+/// Whether `locks` refuses a short wait because of a pause, after an outage that `restart` ends.
+async fn pauses_after(locks: &LockClient, server: &RedisServer, restart: impl FnOnce()) -> bool {
+    block_in_place(|| server.kill());
+    assert!(locks.on("down").try_acquire().await.is_err());
+    block_in_place(restart);
+    let outcome = locks.on("short").wait(ms(1_500)).acquire().await;
+    outcome.inspect_err(|it| assert!(it.to_string().contains("just restarted"), "{it}")).is_err()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn try_lock_returns_while_the_server_still_crashes_again_and_again() {
+    let server = RedisServer::start();
+    let locks = patient(server.url()).connect().await.unwrap();
+    block_in_place(|| server.restart(Data::Lost));
+    // It may also meet an outage, and fail sooner.
+    let call = tokio::spawn(locks.on("daily").retry_errors(ms(5_000)).try_acquire());
+
+    for _ in 0..20 {
+        sleep(ms(600)).await;
+        if call.is_finished() {
+            return;
+        }
+        block_in_place(|| server.restart(Data::Lost));
+    }
+    panic!("the call still waits");
+}
+
 /// A pause of two seconds would fail these calls.
 async fn assert_serves_a_short_wait(locks: &LockClient) {
     let call = locks.on(&unique_key("short")).wait(ms(1_500)).run(async |_| ());

@@ -103,7 +103,7 @@ async fn run(seed: u64, count: usize) {
     sleep(2 * SHORT_LEASE).await;
     assert!(nodes.iter().all(|node| node.store.get("k").is_none()), "seed {seed}");
     // Wait for queue places taken by late requests to expire.
-    sleep(crate::protocol::contender::Pace::KEEP_PLACE).await;
+    sleep(crate::protocol::contender::ContenderTiming::KEEP_PLACE).await;
     assert!(nodes.iter().all(|node| node.store.is_empty()), "seed {seed}");
     assert_eq!(quorums.iter().map(|quorum| owed(quorum)).sum::<usize>(), 0, "seed {seed}");
 }
