@@ -90,3 +90,40 @@ mod two_servers {
         assert_eq!(answer.unwrap().status, 200);
     }
 }
+
+mod whole_service {
+    use futures_util::stream;
+    use testkit::http;
+    use tonic::transport::Endpoint;
+    use tonic_health::pb::HealthCheckRequest;
+    use tonic_health::pb::health_client::HealthClient;
+
+    use crate::instance::until;
+
+    include!("printed/whole_service.rs");
+
+    #[test]
+    fn is_printed_in_the_manual() {
+        let page = include_str!("../../runtime/docs/deploying.md");
+        assert!(page.contains(include_str!("printed/whole_service.rs")));
+    }
+
+    #[tokio::test]
+    async fn all_parts_run_and_end_at_the_signal() {
+        let locks = LockClient::in_memory();
+        let bind = async || TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (http, grpc) = (bind().await, bind().await);
+        let (web, rpc) = (http.local_addr().unwrap(), grpc.local_addr().unwrap());
+        let services = Routes::new(tonic_health::server::health_reporter().1);
+        let orders = stream::iter([1, 2]).chain(stream::pending());
+        let stop = async {
+            assert_eq!(http::fetch(web, http::post("/skus/7/buy")).await.unwrap().status, 200);
+            let channel = Endpoint::from_shared(format!("http://{rpc}")).unwrap().connect().await;
+            HealthClient::new(channel.unwrap()).check(HealthCheckRequest::default()).await.unwrap();
+            let sales = || locks.stats().locks.into_iter().find(|it| it.name.starts_with("stock"));
+            until("three are sold", async || sales().is_some_and(|it| it.acquired == 3)).await;
+        };
+
+        run(locks.clone(), (http, grpc.into()), services, orders, stop).await.unwrap();
+    }
+}
