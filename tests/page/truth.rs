@@ -84,6 +84,43 @@ async fn locks_that_an_outage_has_taken_are_not_shown_as_held_after_it() {
 }
 
 #[tokio::test]
+async fn locks_that_outlast_an_outage_are_shown_again_before_each_was_checked() {
+    let (server, proxy) = large_store();
+    let holder = connected(server.url(), "web-2").await;
+    let _guards = hold_many(&holder, "stock", 2000).await;
+    let app = app(page_of(&connected(proxy.url(), "web-1").await));
+    shown(&app, "", |answer| answer["total"] == 2000).await;
+    proxy.refuse();
+    proxy.cut();
+    shown(&app, "", |answer| !answer["trouble"].is_null()).await;
+
+    proxy.heal();
+    proxy.delay_replies(Duration::from_millis(100));
+
+    // A round checks a hundred locks, and a page of the scan finds about thirty.
+    let is_back = |it: &Value| it["trouble"].is_null() && it["total"].as_u64() > Some(1000);
+    assert_eq!(shown(&app, "", is_back).await["total"], 2000);
+}
+
+#[tokio::test]
+async fn lock_that_has_expired_is_free_although_a_dead_waiter_is_still_queued() {
+    let server = RedisServer::start();
+    let proxy = Proxy::start(server.address());
+    let (holder, waiter) =
+        (connected(proxy.url(), "web-2").await, connected(proxy.url(), "web-3").await);
+    let here = connected(server.url(), "web-1").await;
+    let _held = holder.lock(lock_key!("a")).lease(Duration::from_secs(3)).acquire().await.unwrap();
+    tokio::spawn(waiter.lock(lock_key!("a")).acquire());
+    let is_queued = async || !here.inspect(lock_key!("a")).await.unwrap().waiting().is_empty();
+    eventually("the waiter is queued", PATIENCE, is_queued).await;
+    proxy.stall();
+
+    let report = here.diagnose(lock_key!("a"), Duration::from_secs(4)).await.unwrap();
+
+    assert!(report.holders.is_empty(), "{report:?}");
+}
+
+#[tokio::test]
 async fn page_says_how_young_a_lock_may_be_missing_from_a_large_store() {
     let (_server, proxy) = large_store();
     let app = app(page_of(&connected(proxy.url(), "web-1").await));
