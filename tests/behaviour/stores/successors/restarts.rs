@@ -56,6 +56,19 @@ async fn process_that_starts_during_the_outage_lets_the_holder_stop_first() {
     assert_eq!(tokio::join!(overlaps(&rival, &holders), heal).0, 0);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn process_that_has_failed_only_once_at_its_start_is_served_immediately_later() {
+    let server = RedisServer::start();
+    block_in_place(|| server.kill());
+    let locks = patient(server.url()).build().unwrap();
+    assert!(locks.on("down").try_acquire().await.is_err());
+    block_in_place(|| server.restart(Data::Lost));
+    // Idle time is no outage.
+    sleep(ms(1_100)).await;
+
+    locks.on("short").wait(ms(800)).run(async |_| ()).await.unwrap();
+}
+
 /// Dragonfly has no `run_id`, and Garnet's `master_replid` is all zeros.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn server_with_only_one_of_its_two_ids_pauses_after_a_restart() {
