@@ -12,8 +12,7 @@ function showText(node, text) {
   const parts = [];
   let plain = "";
   // In a key, a space would vanish at either end or beside another one, and other blanks look like it.
-  const isKey = node.classList.contains("key");
-  const characters = [...text];
+  const [isKey, characters] = [node.classList.contains("key"), [...text]];
   for (const [at, character] of characters.entries()) {
     const isLoneSpace = character === " " && [at - 1, at + 1].every((near) => /\S/u.test(characters[near] ?? ""));
     if (!SIGNS.test(character) && !(isKey && /\s/u.test(character) && !isLoneSpace)) {
