@@ -204,7 +204,8 @@ async fn text_with_a_ttl_is_a_holder_that_is_waited_for(store: Store) {
     store.put_foreign(&key, "other program", Some(ttl)).await;
 
     let error = client.on(&key).wait(ms(0)).acquire().await.unwrap_err();
-    assert_eq!((error.kind(), error.owner()), (LockErrorKind::Timeout, Some("other program")));
+    assert_eq!(error.kind(), LockErrorKind::Timeout);
+    assert!(error.owner().unwrap().starts_with("another program's data"), "{error}");
     let guard = client.on(&key).wait(LONG).acquire().await.unwrap();
 
     let took = start.elapsed();
