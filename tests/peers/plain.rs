@@ -91,7 +91,7 @@ async fn each_waits_for_the_other(server: &RedisServer, mut theirs: Program) {
     assert!(ours.lock(key()).try_acquire().await.unwrap().is_none());
     let error = ours.lock(key()).wait(Duration::from_secs(1)).acquire().await.unwrap_err();
     assert_eq!(error.kind(), LockErrorKind::Timeout);
-    assert_names_their_lock(&error.to_string(), server).await;
+    assert_hides_their_token(&error.to_string(), server).await;
     let waiting = tokio::spawn(ours.lock(key()).acquire());
     sleep(Duration::from_millis(300)).await;
     assert!(!waiting.is_finished());
@@ -154,7 +154,7 @@ mod default_of_redis_py {
         assert_eq!(error.kind(), LockErrorKind::ForeignValue);
         let text = error.to_string();
         assert!(text.contains("give that lock a timeout"), "{text}");
-        assert_names_their_lock(&text, &server).await;
+        assert_hides_their_token(&text, &server).await;
         assert_eq!(theirs.ask("a", "unlock stock:7"), "unlocked");
     }
 }
@@ -184,7 +184,7 @@ mod messages_of_spring {
     }
 }
 
-async fn assert_names_their_lock(error: &str, server: &RedisServer) {
+async fn assert_hides_their_token(error: &str, server: &RedisServer) {
     let value: String = server.connection().await.get("stock:7").await.unwrap();
-    assert!(error.contains(&value) && !error.contains("remove"), "{value}: {error}");
+    assert!(!error.contains(&value) && !error.contains("remove"), "{value}: {error}");
 }

@@ -12,6 +12,7 @@ use super::rpc::messages::response_op::Response;
 use super::rpc::messages::{
     Compare, KeyValue, PutRequest, RangeRequest, RangeResponse, RequestOp, ResponseOp, TxnRequest,
 };
+use crate::util::instance::OF_ANOTHER_PROGRAM;
 
 /// The entries of a lock, holder first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -81,7 +82,7 @@ impl Entry {
         let is_foreign = is_foreign(&found, names);
         let owner = if is_foreign {
             let name = String::from_utf8_lossy(&found.key);
-            format!("the etcd key {name} (of another program, or of a nested prefix)").into()
+            format!("the etcd key {name} {OF_ANOTHER_PROGRAM}").into()
         } else {
             String::from_utf8_lossy(&found.value).into()
         };
