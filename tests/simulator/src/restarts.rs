@@ -61,15 +61,13 @@ impl Restarts {
 
     /// Takes note of a command of `process` that Redis has executed.
     pub(crate) fn see_command(&self, sim: &Simulation, process: usize, words: &[String]) {
-        if !sim.plan.restarts {
-            return;
-        }
         let mut all = self.all.borrow_mut();
         if words == ["INFO"] {
-            self.introduced.borrow_mut().insert(process);
+            // A client that has started during an outage cannot tell a young server from a restarted one.
+            let is_new = self.introduced.borrow_mut().insert(process) && sim.now() >= SEEN_OUTAGE;
             // A client that has been idle since the outage has no reason to pause.
             let lately = sim.now().saturating_sub(IDLE_AFTER)..=sim.now();
-            if all.last().is_some_and(|it| it.may_pause.contains(&process))
+            if (is_new || all.last().is_some_and(|it| it.may_pause.contains(&process)))
                 && sim.faults.during(&sim.plan, process, lately).has(|it| it != Fault::Pause)
             {
                 sim.faults.record(sim, Fault::Pause, process, sim.plan.on_store_clock(PAUSE));
@@ -118,4 +116,5 @@ impl Restarts {
 
 // The times of `Grace` in the library.
 const PAUSE: Duration = ms(2_000);
+const SEEN_OUTAGE: Duration = ms(1_000);
 const IDLE_AFTER: Duration = ms(10_000);
