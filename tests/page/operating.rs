@@ -133,10 +133,12 @@ async fn question_frees_no_later_holder_that_shares_the_owner() {
     let next = next.await.unwrap().unwrap();
     assert_eq!(next.owner(), owner);
 
-    browser.value(CONFIRM);
+    // A refresh may begin at any moment.
+    browser.value(&format!("{CONFIRM}; load()"));
 
     browser.wait_for("element('done').textContent !== ''");
-    assert!(text(&mut browser, "done").contains("another caller"));
+    let done = text(&mut browser, "done");
+    assert!(done.contains("another caller"), "{done}");
     next.extend(PATIENCE).await.unwrap();
 }
 

@@ -2,6 +2,7 @@
 
 use std::future::poll_fn;
 use std::pin::pin;
+use std::time::Duration;
 
 use bytes::{Buf, BufMut};
 use http::StatusCode;
@@ -16,8 +17,8 @@ use crate::hold::refusal;
 use crate::survey::Monitor;
 use crate::util::instance::is_foreign;
 
-/// Force-unlocks the holder named in `body`: `key=..&owner=..`, both as the page shows them. Returns JSON on
-/// success, or a message for the viewer.
+/// Force-unlocks the holder named in `body`: `key=..&owner=..&age_ms=..`, as the page shows them. Returns JSON
+/// on success, or a message for the viewer.
 ///
 /// If the call is dropped, the holder may or may not have lost the lock.
 pub(super) async fn unlock<B: Body>(monitor: &Monitor, body: B) -> Result<String, Rejection> {
@@ -40,6 +41,11 @@ pub(super) async fn unlock<B: Body>(monitor: &Monitor, body: B) -> Result<String
         owner = stored
             .find(|it| it.to_string() == owner)
             .map_or(owner, |it| it.as_str().to_owned().into());
+    }
+    if let Some(age) = field(&body, "age_ms").and_then(|age| age.parse().ok())
+        && monitor.client().__has_passed_on(&key, &owner, Duration::from_millis(age)).await
+    {
+        return Ok(json!({ "has_passed_on": true }).to_string());
     }
     let target = UnlockTarget::owner_of(&key, &owner);
     let unlocked = monitor.client().force_unlock(target).await.map_err(failed)?;
