@@ -1,4 +1,4 @@
-//! The service on the page about deploying answers the probes of its manifest.
+//! The service on the page about deploying answers the probes of the recipes' manifest.
 
 use std::env;
 use std::net::SocketAddr;
@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 
 use crate::instance::until;
-use crate::pages::blocks;
+use crate::pages::{RARER_RECIPES, blocks};
 
 const PAGE: &str = "runtime/docs/deploying.md";
 const IS_SERVICE: &str = "DISTLOCK_TEST_IS_DEPLOYED";
@@ -48,7 +48,7 @@ fn lock_outlasts_a_restart_of_a_redis_with_the_printed_settings() {
 async fn outage_fails_the_check_of_locks_but_no_probe() {
     let redis = RedisServer::start();
     let (_service, address) = start(&redis).await;
-    let manifest = blocks(PAGE, "yaml").concat();
+    let manifest = blocks(RARER_RECIPES, "yaml").concat();
     let probes = manifest.lines().filter_map(|line| line.trim().strip_prefix("path: "));
     let probes: Vec<_> = probes.collect();
     assert_eq!(probes.len(), 2);
