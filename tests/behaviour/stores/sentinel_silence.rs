@@ -125,6 +125,23 @@ async fn new_client_is_served_without_a_replica_if_most_sentinels_are_only_far_a
     }
 }
 
+/// `run_unlocked` runs only after an outage, which a `Timeout` is not.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
+async fn new_client_with_a_short_wait_reports_an_outage_if_most_sentinels_refuse_it() {
+    let setup = block_in_place(SentinelSetup::start);
+    replicas(&setup).iter().for_each(|replica| replica.kill());
+    (1..3).for_each(|index| setup.kill_sentinel(index));
+
+    // On a busy machine, connecting can use up the wait.
+    eventually("a first call names the outage", LONG, async || {
+        let locks = patient(setup.url()).connect_timeout(ms(1_000)).build().unwrap();
+        let error = locks.on(&unique_key("new")).wait(ms(1_500)).acquire().await.unwrap_err();
+        error.kind() == LockErrorKind::Backend && error.to_string().contains("have been replaced")
+    })
+    .await;
+}
+
 /// The name may stand for several sentinels, of which only the one that was reached is down.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
