@@ -1,6 +1,7 @@
 //! Faults of etcd and its clients: lost processes, members, leaders, logins and replies.
 
 use std::fs::File;
+use std::future::pending;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,6 +14,7 @@ use tempfile::TempDir;
 use testkit::{Etcd, Orders, Process, eventually, free_port, patient, unique_key};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
@@ -71,6 +73,27 @@ async fn frozen_holder_loses_its_lock_after_the_lease_and_is_notified() {
 
     assert!(holder.wait(LONG), "it was not told");
     assert!(!guard.is_lost());
+}
+
+/// etcd grants no lease below two seconds, so after an exit the key would stay for far too long.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn shutdown_leaves_no_key_of_a_quick_function_that_was_dropped() {
+    let (etcd, key) = (Etcd::shared(), unique_key("deploy"));
+    let (client, has_begun) = (client(etcd.url()), Notify::new());
+    let request = client.on(&key).name("sale").wait(LONG);
+    request.clone().run(|_| sleep(ms(300))).await.unwrap();
+    let hanging = request.run(async |_| {
+        has_begun.notify_one();
+        pending::<()>().await;
+    });
+    tokio::select! {
+        () = has_begun.notified() => {}
+        ended = hanging => panic!("the call has ended: {ended:?}"),
+    }
+
+    client.shutdown(LONG).await.unwrap();
+
+    assert!(etcd.entries(&key).await.is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -150,7 +173,7 @@ async fn lose_first_answer(etcd: Arc<Etcd>, key: String) -> (SocketAddr, Arc<Ato
                     let is_written = !etcd.entries(&key).await.is_empty();
                     if is_written && !lost.swap(true, Ordering::SeqCst) {
                         // Open and silent, as when the network is gone.
-                        std::future::pending::<()>().await;
+                        pending::<()>().await;
                     }
                     if to_client.write_all(&buffer[..length]).await.is_err() {
                         return;
