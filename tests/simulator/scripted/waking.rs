@@ -89,29 +89,32 @@ fn waiter_is_woken_by_a_release_that_is_retried_after_min_hold() {
     });
 }
 
-/// The store has told the second waiter to give the first one time to take the key.
+/// The first waiter is still queued when the key's lease is cut. So the store tells the second waiter to
+/// give the first one time to take the key. The first one leaves, and fails to pass its wake-up on.
 #[test]
 fn waiter_gets_a_cut_key_when_it_is_free_though_the_waiter_ahead_has_left() {
-    for leaves_after in [0, 1, 20].map(ms) {
-        play(async |network| {
-            let client = network.client().await;
-            client.lock(key()).name("sale").run(async |_| ()).await.unwrap();
-            let holder = tokio::spawn(client.lock(key()).name("sale").run(|_| pending::<()>()));
-            sleep(ms(1)).await;
-            let first = tokio::spawn(client.lock(key()).acquire());
-            sleep(ms(1)).await;
-            let second = tokio::spawn(network.other().lock(key()).acquire());
-            sleep(ms(1)).await;
+    play(async |network| {
+        let (client, leaving) = (network.client().await, network.client().await);
+        client.lock(key()).name("sale").run(async |_| ()).await.unwrap();
+        let holder = tokio::spawn(client.lock(key()).name("sale").run(|_| pending::<()>()));
+        sleep(ms(10)).await;
+        let first = tokio::spawn(leaving.lock(key()).acquire());
+        sleep(ms(10)).await;
+        let second = tokio::spawn(network.other().lock(key()).acquire());
+        sleep(ms(10)).await;
 
-            holder.abort();
-            sleep(leaves_after).await;
-            first.abort();
+        network.next("release", Fault::Slow(ms(50)));
+        first.abort();
+        sleep(ms(10)).await;
+        assert!(!second.is_finished());
+        holder.abort();
+        network.sent(Request::Named("wake")).await;
+        network.next("wake", Fault::Unsent);
 
-            let start = Instant::now();
-            drop(second.await.unwrap().unwrap());
-            assert!(start.elapsed() < ms(200), "{:?}", start.elapsed());
-        });
-    }
+        let start = Instant::now();
+        drop(second.await.unwrap().unwrap());
+        assert!(start.elapsed() < ms(200), "{:?}", start.elapsed());
+    });
 }
 
 #[test]
