@@ -33,7 +33,8 @@ impl ReleaseOrder {
                 requests.is_released.then_some("asks for the lock after its release")
             }
             OwnerEvent::TakeEnds => {
-                requests.taking -= 1;
+                // A killed process's requests are dropped outside its own tasks.
+                requests.taking = requests.taking.saturating_sub(1);
                 None
             }
             OwnerEvent::ReleaseBegins => {

@@ -64,7 +64,9 @@ impl Restarts {
         let mut all = self.all.borrow_mut();
         if words == ["INFO"] {
             // A client that has started during an outage cannot tell a young server from a restarted one.
-            let is_new = self.introduced.borrow_mut().insert(process) && sim.now() >= SEEN_OUTAGE;
+            // It stays new until it locks, since the reply to its first `INFO` may be lost.
+            self.introduced.borrow_mut().insert(process);
+            let is_new = !self.connected.borrow().contains(&process) && sim.now() >= SEEN_OUTAGE;
             // A client that has been idle since the outage has no reason to pause.
             let lately = sim.now().saturating_sub(IDLE_AFTER)..=sim.now();
             if (is_new || all.last().is_some_and(|it| it.may_pause.contains(&process)))

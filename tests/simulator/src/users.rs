@@ -16,7 +16,8 @@ use crate::calls::{Call, Guarded};
 use crate::causes::expect_cause;
 use crate::critical_sections::{Chain, Turn};
 use crate::duties::{self, JOB, LEADER, Ticks};
-use crate::judge::{Rule, limit_of};
+use crate::faults::Fault;
+use crate::judge::{Rule, limit_of, process_of};
 use crate::long_leases::{self, LongHolds};
 use crate::nesting;
 use crate::plan::{Feature, ms};
@@ -189,16 +190,26 @@ async fn end(guard: LockGuard, to: Option<(&Queue, Option<DetachedLock>)>) {
         key.longest_within = key.longest_within.max(within);
         key.kept_until = key.kept_until.max(good_until + plan.grace());
     }
+    let mut puts_back = false;
     let detached = maybe_drop(async {
         match origin.filter(|_| dice.one_in(2)) {
-            Some(origin) => guard.put_back(&origin, within).await.map(|()| origin),
+            Some(origin) => {
+                puts_back = true;
+                guard.put_back(&origin, within).await.map(|()| origin)
+            }
             None => guard.detach(within).await,
         }
     });
     let Some(detached) = detached.await else { return };
     // A caller that was held up may find that the lock has ended: it is not renewed during a detach.
     let was_held_up = sim.tasks.running().is_some_and(|it| sim.tasks.paused_until(it) > begun_at);
-    if sim.now() < good_until && !was_held_up {
+    // `put_back` reports `Lost` if its reply was lost, and a second copy of the message has attached since.
+    let faults = sim.faults.during(plan, process_of(&owner), begun_at..=sim.now());
+    let was_overtaken = puts_back
+        && queue.has_doubled.get()
+        && faults.has(Fault::breaks_link)
+        && detached.as_ref().is_err_and(|it| matches!(it.kind(), LockErrorKind::Lost { .. }));
+    if sim.now() < good_until && !was_held_up && !was_overtaken {
         expect_cause_in(&detached, &owner);
     }
     if let Ok(lock) = detached {
