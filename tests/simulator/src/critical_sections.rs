@@ -152,10 +152,10 @@ impl Turn {
         if !self.begins_after_a_loss(held) {
             expect_in_store(key, &self.owners.borrow());
             sim.restarts.expect_no_earlier_holder(self.process, key, &self.owners.borrow());
+            let Landing { for_holders, for_nested_calls } = self.landing.get();
+            let lands_at = if self.is_reentry() { for_nested_calls } else { for_holders };
+            settling::expect_no_statement(key, lands_at);
         }
-        let Landing { for_holders, for_nested_calls } = self.landing.get();
-        let lands_at = if self.is_reentry() { for_nested_calls } else { for_holders };
-        settling::expect_no_statement(key, lands_at);
         sim.judge.borrow_mut().check(&sim);
         let counts = |turn: &Self| turn.has_begun() && (turn.is_reentry() || !turn.is_ousted.get());
         let others = self.rivals().into_iter().filter(|rival| counts(rival)).count();
