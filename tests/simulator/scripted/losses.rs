@@ -20,6 +20,21 @@ fn expired_hold_whose_guard_is_kept_refuses_no_try_lock() {
     });
 }
 
+/// Other clients pause for only two seconds after a restart, and the first renewal is due after 20.
+#[test]
+fn holder_notices_a_restart_between_its_grant_and_the_start_of_its_hold() {
+    play(async |network| {
+        let client = network.builder().build().unwrap();
+        network.next("acquire", Fault::CutAfterReply);
+        let guard = client.lock(key()).acquire().await.unwrap();
+        network.store().remove(KEY);
+
+        sleep(seconds(1)).await;
+
+        assert!(guard.is_lost());
+    });
+}
+
 /// The late reply to an earlier renewal shows that the driver's connection is slow, not dead. So the
 /// renewal of the key is repeated on the callers' connection, about 40 s after its grant.
 #[test]
