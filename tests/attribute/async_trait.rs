@@ -368,6 +368,69 @@ async fn attribute_above_the_lock_runs_inside_it_and_one_below_runs_outside() {
     assert_eq!(*probe.seen.lock().unwrap(), [true, false, true]);
 }
 
+#[derive(Debug)]
+struct Purchase {
+    sku: u64,
+    buyer: String,
+}
+
+/// The same options and code for each place of `instrument`.
+macro_rules! purchases {
+    ($shop:ident, $(#[$attribute:meta])*) => {
+        struct $shop(u32);
+
+        #[async_trait]
+        impl Purchases for $shop {
+            $(#[$attribute])*
+            #[distributed_lock(
+                key = "boxed:purchase:<sku>",
+                wait = std::time::Duration::from_millis(sku - 7),
+                when = sku > 0 && !buyer.is_empty() && lines.pop().is_some(),
+                if_busy = Ok(buyer),
+            )]
+            async fn buy(
+                &self,
+                Purchase { sku, buyer }: Purchase,
+                mut lines: Vec<u8>,
+            ) -> Result<String, LockError> {
+                Ok(format!("{} {lines:?}", self.0))
+            }
+
+            $(#[$attribute])*
+            #[distributed_lock(key = "boxed:purchase", when = { self.0 += 1; true })]
+            async fn close(mut self: Box<Self>) -> Result<u32, LockError> {
+                Ok(self.0)
+            }
+        }
+    };
+}
+
+#[async_trait]
+trait Purchases: Send + Sync {
+    async fn buy(&self, purchase: Purchase, lines: Vec<u8>) -> Result<String, LockError>;
+    async fn close(self: Box<Self>) -> Result<u32, LockError>;
+}
+
+purchases!(Bare,);
+purchases!(Traced, #[tracing::instrument(skip(self))]);
+
+#[tokio::test]
+async fn options_use_bindings_and_mut_parameters_also_below_instrument() {
+    with_default(async |client| {
+        for shop in [Box::new(Bare(1)) as Box<dyn Purchases>, Box::new(Traced(1))] {
+            let buy = || shop.buy(Purchase { sku: 7, buyer: "ann".into() }, vec![1, 2]);
+            assert_eq!(buy().await.unwrap(), "1 [1]");
+
+            let held = client.lock(LockKey::literal("boxed:purchase:7")).acquire().await.unwrap();
+            assert_eq!(buy().await.unwrap(), "ann");
+            held.release().await.unwrap();
+
+            assert_eq!(shop.close().await.unwrap(), 2);
+        }
+    })
+    .await;
+}
+
 const PREFIX: &str = "shop";
 
 #[tokio::test]

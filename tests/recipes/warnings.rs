@@ -6,8 +6,8 @@ use crate::user_crate::UserCrate;
 
 const STANDALONE: &str = include_str!("warned/standalone.rs");
 const REAL_TYPES: &str = include_str!("warned/real_types.rs");
-const REAL_CRATES: [&str; 6] =
-    ["async-trait", "axum", "distlock", "sqlx", "tokio", "tokio-postgres"];
+const REAL_CRATES: [&str; 7] =
+    ["async-trait", "axum", "distlock", "sqlx", "tokio", "tokio-postgres", "tonic"];
 
 #[test]
 fn likely_mistakes_fail_the_build_whatever_the_crate_allows() {
@@ -17,8 +17,21 @@ fn likely_mistakes_fail_the_build_whatever_the_crate_allows() {
 }
 
 #[test]
-fn types_of_sqlx_tokio_postgres_and_axum_are_recognised() {
+fn types_of_sqlx_tokio_postgres_axum_and_tonic_are_recognised() {
     assert_refused_as_marked(REAL_TYPES, &REAL_CRATES);
+}
+
+#[test]
+fn refusal_of_a_grpc_stream_names_the_layer() {
+    let code = "
+        #[distlock::distributed_lock(key = \"import\")]
+        pub async fn import(_: tonic::Request<tonic::Streaming<u8>>) -> tonic::Result<()> {
+            Ok(())
+        }";
+
+    let messages = UserCrate::new(code, ["distlock", "tonic"]).check(&[]).unwrap_err();
+
+    assert!(messages.contains("`LockLayer`"), "{messages}");
 }
 
 #[test]

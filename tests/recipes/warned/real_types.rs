@@ -35,6 +35,11 @@ async fn in_its_callers_transaction(_conn: &mut PgConnection) -> Done { // refus
 }
 
 #[distributed_lock(key = "stock")]
+async fn pooled(_conn: &mut sqlx::pool::PoolConnection<Postgres>) -> Done { // refused: borrowed_connection
+    Ok(())
+}
+
+#[distributed_lock(key = "stock")]
 async fn in_its_own_transaction(conn: &mut PgConnection) -> Result<bool, LockError> {
     Ok(sqlx::Connection::begin(conn).await.unwrap().commit().await.is_ok())
 }
@@ -85,6 +90,7 @@ trait Shop {
         #[allow(deprecated)] _allowed: &mut PgTransaction<'_>,
         _conn: &mut PgConnection, // refused: borrowed_connection
         _body: Body, // refused: upload_under_lock
+        _call: tonic::Request<tonic::Streaming<u8>>, // refused: stream_under_lock
     ) -> Done {
         Ok(())
     }

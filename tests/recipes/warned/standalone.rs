@@ -10,6 +10,11 @@ pub struct AsyncPgConnection;
 pub struct MySqlConnection;
 pub struct SqliteConnection;
 pub struct MultiplexedConnection;
+pub struct GpgConnection;
+pub struct PoolConnection<Database>(pub Database);
+pub struct Postgres;
+pub struct Request<T>(pub T);
+pub struct Streaming<T>(pub T);
 pub struct Multipart;
 pub struct Body;
 
@@ -19,6 +24,11 @@ pub mod payment {
 
 impl AsyncPgConnection {
     pub async fn transaction<T>(&mut self) {}
+}
+
+impl SqliteConnection {
+    pub fn immediate_transaction(&mut self) {}
+    pub fn exclusive_transaction(&mut self) {}
 }
 
 type Done = Result<(), LockError>;
@@ -100,6 +110,10 @@ pub async fn connections(
     _sqlite: &mut SqliteConnection, // refused: borrowed_connection
     #[allow(deprecated)] _allowed: &mut SqliteConnection,
     _redis: &mut MultiplexedConnection,
+    _keyring: &mut GpgConnection,
+    _pooled: &mut PoolConnection<Postgres>, // refused: borrowed_connection
+    _of_diesel: &mut PoolConnection<Vec<SqliteConnection>>, // refused: borrowed_connection
+    _pooled_redis: &mut PoolConnection<MultiplexedConnection>,
 ) -> Done {
     Ok(())
 }
@@ -107,6 +121,18 @@ pub async fn connections(
 #[distributed_lock(key = "stock")]
 pub async fn own_transaction(conn: &mut AsyncPgConnection) -> Done {
     conn.transaction::<()>().await;
+    Ok(())
+}
+
+#[distributed_lock(key = "stock")]
+pub async fn own_immediate_transaction(conn: &mut SqliteConnection) -> Done {
+    conn.immediate_transaction();
+    Ok(())
+}
+
+#[distributed_lock(key = "stock")]
+pub async fn own_exclusive_transaction(conn: &mut SqliteConnection) -> Done {
+    conn.exclusive_transaction();
     Ok(())
 }
 
@@ -142,6 +168,20 @@ pub async fn streamed(_body: Body) -> Done { // refused: upload_under_lock
 
 #[distributed_lock(key = "stock")]
 pub async fn other_bodies(#[allow(deprecated)] _of_mail: Body, _unreadable: &Body) -> Done {
+    Ok(())
+}
+
+#[distributed_lock(key = "stock")]
+pub async fn grpc_calls(
+    _client_stream: Request<Streaming<u8>>, // refused: stream_under_lock
+    _its_messages: &mut Streaming<u8>, // refused: stream_under_lock
+    _unary: Request<u8>,
+) -> Done {
+    Ok(())
+}
+
+#[distributed_lock(key = "stock", max_hold = "1m")]
+pub async fn limited_stream(_call: Request<Streaming<u8>>) -> Done {
     Ok(())
 }
 
