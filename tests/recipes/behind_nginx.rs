@@ -98,11 +98,26 @@ async fn later_cut_reaches_the_http_client_with_the_printed_settings() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn refused_unbuffered_uploads_disable_the_site_except_with_the_printed_settings() {
+async fn uploads_that_the_layer_refuses_leave_the_site_up() {
     let locks = LockClient::in_memory();
     let _held = locks.lock(LockKey::literal("import")).acquire().await.unwrap();
     let lock = LockLayer::new(&locks, "import").wait(Duration::ZERO);
-    let import = any(async || ()).layer(lock.buffered().buffer_when(|_| false));
+    for lock in [lock.clone(), lock.buffer_when(|_| false)] {
+        let instances = two_instances(home().route("/import", any(async || ()).layer(lock))).await;
+        let nginx = Nginx::start(&instances, "client_max_body_size 10m;").await;
+        for _ in 0..10 {
+            let upload = post("/import").map(|_| Body::from(vec![b'x'; 8_000_000]));
+
+            let status = fetch(nginx.address(), upload).await.unwrap().status;
+
+            assert_eq!(status, 423, "{}", nginx.errors());
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn uploads_that_are_refused_unread_disable_the_site_except_with_the_printed_settings() {
+    let import = any(async || axum::http::StatusCode::LOCKED);
     let instances = two_instances(home().route("/uploads/import", import)).await;
     let is_up_after_an_upload = async |nginx: &Nginx| {
         let upload = post("/uploads/import").map(|_| Body::from(vec![b'x'; 2_000_000]));

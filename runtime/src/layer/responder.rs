@@ -7,13 +7,15 @@ use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use http::request::Parts;
 use http::{HeaderMap, Response};
 
+use super::request::head::invalid;
 use super::response::description::{Circumstances, Handler, Limit, MountPoint};
 use super::response::grpc::GRPC_STATUS;
 use super::response::protocol::Protocol;
 use super::response::rejection::{HeadCopy, Rejection};
 use super::settings::{Hold, LayerSettings};
 use super::upload::interruption::Interruption;
-use crate::error::LockError;
+use super::upload::pace::TOO_SLOW;
+use crate::error::{LockError, LockErrorKind};
 
 /// Builds the response for a request that did not get its lock, or lost it.
 pub(crate) struct Responder {
@@ -87,6 +89,31 @@ impl Responder {
             }
             _ => self.respond(error, Handler::NotBegun),
         }
+    }
+
+    /// Rejects a request that exceeded `limit` before it had its lock.
+    pub(crate) fn respond_to_limit(mut self, limit: Limit) -> Response<AxumBody> {
+        let timeout = |text| LockError::new(LockErrorKind::Timeout, text);
+        let error = match limit {
+            Limit::BodySize => {
+                let text = "the request body exceeds max_body_size, or the limit of an outer layer";
+                invalid(text.to_owned()).with_status(413)
+            }
+            Limit::BodyTimeout if self.settings.needs_whole_body => {
+                let text = "the request body did not arrive within body_timeout; if it is a \
+                            stream, exclude it with buffer_when(..)";
+                timeout(text).with_status(408)
+            }
+            Limit::BodyTimeout => timeout(TOO_SLOW).with_status(408),
+            Limit::BodyIncomplete => {
+                invalid("the request body broke off, or is malformed".to_owned()).with_status(400)
+            }
+            Limit::RequestDeadline | Limit::Wait => {
+                timeout("the request's own deadline has passed")
+            }
+        };
+        self.limit = limit;
+        self.respond(error, Handler::NotBegun)
     }
 
     /// Logs `error`, fails the upload, and builds the trailers that end a gRPC stream.

@@ -1,5 +1,7 @@
 //! Request bodies and streamed responses.
 
+mod any_stack;
+mod broken_uploads;
 mod connections;
 mod refused_uploads;
 pub(crate) mod request_bodies;

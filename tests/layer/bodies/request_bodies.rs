@@ -305,7 +305,9 @@ async fn upload_counts_against_a_deadline_but_not_against_the_wait() {
 #[tokio::test(start_paused = true)]
 async fn request_that_is_still_arriving_is_dropped_beneath_finish() {
     let app = echo(lock(&LockClient::in_memory()).buffered()).layer(FinishLayer::new());
-    let (request, frames) = upload(post("/"));
+    let (mut request, frames) = upload(post("/"));
+    // On HTTP/1, the rest of the body would be read and discarded.
+    *request.version_mut() = http::Version::HTTP_2;
 
     tokio::time::timeout(Duration::from_secs(1), ask(&app, request)).await.unwrap_err();
 

@@ -89,6 +89,21 @@ async fn cancelled_upload_fails_in_a_named_layer_whatever_body_the_server_has() 
 }
 
 #[tokio::test]
+async fn cancelled_upload_fails_behind_a_body_limit() {
+    let limited = || Server::builder().layer(RequestBodyLimitLayer::new(1024));
+
+    let ((probe, seen), (address, incoming)) = (Probe::upload(), listen());
+    let router = limited().layer(lock()).add_service(StockServer::new(probe));
+    tokio::spawn(async move { router.serve_with_incoming(incoming).await });
+    only_a_complete_upload_ends(address, seen).await;
+
+    let ((probe, seen), (address, incoming)) = (Probe::upload(), listen());
+    let router = limited().layer(FinishLayer::new()).add_service(StockServer::new(probe));
+    tokio::spawn(async move { router.serve_with_incoming(incoming).await });
+    only_a_complete_upload_ends(address, seen).await;
+}
+
+#[tokio::test]
 async fn body_that_does_not_announce_its_end_is_complete_while_the_client_waits() {
     let (probe, mut seen) = Probe::upload();
     let service = FinishLayer::new().layer(lock().layer(StockServer::new(probe)));
