@@ -11,6 +11,8 @@ pub struct MySqlConnection;
 pub struct SqliteConnection;
 pub struct MultiplexedConnection;
 pub struct GpgConnection;
+pub struct GPGConnection;
+pub struct RWPgConnection;
 pub struct PoolConnection<Database>(pub Database);
 pub struct Postgres;
 pub struct Request<T>(pub T);
@@ -111,6 +113,8 @@ pub async fn connections(
     #[allow(deprecated)] _allowed: &mut SqliteConnection,
     _redis: &mut MultiplexedConnection,
     _keyring: &mut GpgConnection,
+    _capitals: &mut GPGConnection,
+    _writable: &mut RWPgConnection, // refused: borrowed_connection
     _pooled: &mut PoolConnection<Postgres>, // refused: borrowed_connection
     _of_diesel: &mut PoolConnection<Vec<SqliteConnection>>, // refused: borrowed_connection
     _pooled_redis: &mut PoolConnection<MultiplexedConnection>,
