@@ -4,14 +4,14 @@ use axum::Router;
 use axum::routing::post as on_post;
 use distlock::LockClient;
 use distlock::layer::LockLayer;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tower::ServiceBuilder;
 use tower::limit::GlobalConcurrencyLimitLayer;
 use tower_http::decompression::RequestDecompressionLayer;
 use tower_http::limit::RequestBodyLimitLayer;
 
 use super::stalled_uploads::{MIB, SECOND, count, lock, over_http_2, sent, stalled_after, start};
-use crate::kit::{ask, grpc, holds};
+use crate::kit::{Door, ask, grpc, holds, post};
 
 /// A router for each order of the four layers, with that order's name.
 fn every_order(lock: &LockLayer) -> Vec<(&'static str, Router)> {
@@ -67,6 +67,23 @@ async fn stalled_upload_blocks_no_buyer_in_any_order_of_layers() {
     }
 
     assert_eq!(blocked, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn handler_of_a_request_without_a_body_runs_on_behind_decompression() {
+    let lock = lock(&LockClient::in_memory());
+    for lock in [lock.clone(), lock.buffer_when(|_| false)] {
+        let door = Door::closed();
+        let at_door = door.clone();
+        let route = on_post(async move || at_door.pass().await).layer(lock);
+        let app = Router::new().route("/", route).layer(RequestDecompressionLayer::new());
+        timeout(SECOND, ask(&app, post("/"))).await.unwrap_err();
+
+        door.let_in(1);
+        sleep(SECOND).await;
+
+        assert_eq!(door.finished(), 1);
+    }
 }
 
 #[tokio::test(start_paused = true)]
