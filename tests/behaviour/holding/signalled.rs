@@ -8,12 +8,15 @@ use axum::routing::post;
 use distlock::layer::LockLayer;
 use distlock::settings::{LockOptions, OnLost};
 use distlock::testing::MemoryStore;
-use distlock::{HeldLock, LockClient, LockError, LockErrorKind, LockRequest, distributed_lock};
+use distlock::{
+    HeldLock, LockClient, LockError, LockErrorKind, LockRequest, distributed_lock, lock_template,
+};
 use testkit::{Store, on_every_store, unique_key};
 use tokio::task::yield_now;
+use tokio::time::{Instant, sleep, timeout};
 use tower::ServiceExt;
 
-use crate::common::{LONG, LockText, RENEWED, literal, ms};
+use crate::common::{LONG, LockText, RENEWED, SOON, literal, ms};
 
 on_every_store! {
     reentry_runs_on_after_a_loss_and_begins_after_it,
@@ -59,6 +62,8 @@ struct Shop {
     locks: LockClient,
 }
 
+type Step = fn(&Shop) -> LockRequest;
+
 impl Shop {
     fn new() -> Self {
         let store = MemoryStore::new();
@@ -78,7 +83,7 @@ impl Shop {
         for key in keys {
             self.store.lose(key);
         }
-        tokio::time::sleep(LONG).await;
+        sleep(LONG).await;
     }
 }
 
@@ -144,7 +149,6 @@ async fn reentry_inherits_beneath_another_lock_that_is_still_held() {
 
 #[tokio::test(start_paused = true)]
 async fn step_that_asks_for_it_or_protects_other_data_is_still_cancelled() {
-    type Step = fn(&Shop) -> LockRequest;
     let steps: [(&str, Step); _] = [
         ("re-entry with cancel", |shop| shop.locks.on("refund").on_lost(OnLost::Cancel)),
         ("semaphore with cancel", |shop| shop.permit().on_lost(OnLost::Cancel)),
@@ -170,6 +174,156 @@ async fn step_is_still_cancelled_at_its_own_max_hold() {
 
         assert_eq!(refund.await.unwrap().unwrap_err().kind(), LockErrorKind::HoldLimit);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn step_with_a_max_hold_still_runs_after_a_loss() {
+    lock_template!(REFUND = "refund", max_hold = "5m");
+    #[distributed_lock(key = REFUND.key(), client = shop.locks, on_lost = "signal")]
+    async fn refund(shop: &Shop) -> Result<&'static str, LockError> {
+        shop.pay(&["refund"]).await;
+        book(shop).await
+    }
+    #[distributed_lock(key = REFUND.key(), client = shop.locks)]
+    async fn book(shop: &Shop) -> Result<&'static str, LockError> {
+        yield_now().await;
+        Ok("booked")
+    }
+
+    assert_eq!(refund(&Shop::new()).await.unwrap(), "booked");
+}
+
+/// Makes a step that loses the locks of the keys in `lost`, and then hangs. Returns its error.
+async fn hang(shop: &Shop, request: LockRequest, way: Way, lost: &[&str]) -> LockErrorKind {
+    let work = async {
+        for key in lost {
+            shop.store.lose(key);
+        }
+        pending::<()>().await;
+    };
+    let outcome = match way {
+        Way::Call => request.run(|_| work).await,
+        Way::Guard => request.acquire().await.unwrap().scope(work).await,
+    };
+    outcome.unwrap_err().kind()
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Way {
+    Call,
+    Guard,
+}
+
+/// Each step that inherits `signal`, in each way, with and without an earlier loss.
+fn steps() -> impl Iterator<Item = (Step, Way, &'static [&'static str])> {
+    let requests: [Step; _] = [|shop| shop.locks.on("refund"), Shop::permit];
+    let losses: [&[&str]; _] = [&[], &["refund", "provider"]];
+    let ways = move |request| [Way::Call, Way::Guard].map(|way| (request, way));
+    let steps = requests.into_iter().flat_map(ways);
+    steps.flat_map(move |(request, way)| losses.map(|lost| (request, way, lost)))
+}
+
+#[tokio::test(start_paused = true)]
+async fn hanging_step_is_cancelled_at_the_max_hold_of_its_client() {
+    for (request, way, lost) in steps() {
+        let store = MemoryStore::new();
+        let builder = LockClient::builder().memory_store(store.clone());
+        let shop = Shop { locks: builder.lease(ms(1_000)).max_hold(SOON).build().unwrap(), store };
+        let start = Instant::now();
+
+        let refund = shop.refund().run(|_| hang(&shop, request(&shop), way, lost));
+
+        let kind = timeout(LONG, refund).await.expect("the step is cancelled").unwrap();
+        assert_eq!(kind, LockErrorKind::HoldLimit, "{way:?}, {lost:?}");
+        assert!(start.elapsed().abs_diff(SOON) < ms(100), "{way:?}, {lost:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn hanging_step_is_cancelled_when_a_shutdown_ends() {
+    for (request, way, lost) in steps() {
+        let (shop, start) = (Shop::new(), Instant::now());
+        // In a task of its own, so that only the library wakes it.
+        let of_task = shop.clone();
+        let refund = tokio::spawn(async move {
+            let shop = &of_task;
+            shop.refund().run(|_| hang(shop, request(shop), way, lost)).await
+        });
+        sleep(LONG).await;
+
+        let shut_down = shop.locks.shutdown(SOON).await;
+
+        let kind = timeout(LONG, refund).await.expect("the step is cancelled").unwrap().unwrap();
+        assert_eq!(kind, LockErrorKind::ShutDown, "{way:?}, {lost:?}");
+        assert!(start.elapsed().abs_diff(LONG + SOON) < ms(100), "{way:?}, {lost:?}");
+        shut_down.unwrap();
+    }
+}
+
+/// Makes up to 600 steps of a second on the key of the refund, and loses that key first if `is_lost`.
+/// Returns how many were done, and the error of the last one.
+async fn batch(shop: &Shop, step: &LockOptions, is_lost: bool) -> (u32, Option<LockErrorKind>) {
+    if is_lost {
+        shop.store.lose("refund");
+    }
+    let step = || shop.locks.on("refund").options(step.clone());
+    for done in 0..600 {
+        if let Err(error) = step().run(|_| sleep(ms(1_000))).await {
+            let next = step().run(async |_| ()).await;
+            assert_eq!(next.expect_err("the next step is refused").kind(), error.kind());
+            return (done, Some(error.kind()));
+        }
+    }
+    (600, None)
+}
+
+#[tokio::test(start_paused = true)]
+async fn loop_of_steps_ends_at_the_outer_max_hold_unless_they_set_signal() {
+    let cases = [
+        (LockOptions::new(), (10, Some(LockErrorKind::HoldLimit))),
+        (LockOptions::new().on_lost(OnLost::Signal), (600, None)),
+    ];
+    for (step, expected) in cases {
+        for is_lost in [false, true] {
+            let shop = Shop::new();
+
+            let refund = shop.refund().max_hold(ms(10_500)).run(|_| batch(&shop, &step, is_lost));
+
+            assert_eq!(refund.await.unwrap(), expected, "lost: {is_lost}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn loop_of_steps_ends_with_a_shutdown_unless_they_set_signal() {
+    let cases = [
+        (LockOptions::new(), (10, Some(LockErrorKind::ShutDown))),
+        (LockOptions::new().on_lost(OnLost::Signal), (600, None)),
+    ];
+    for (step, expected) in cases {
+        for is_lost in [false, true] {
+            let shop = Shop::new();
+            let refund = shop.refund().run(|_| batch(&shop, &step, is_lost));
+
+            let (refund, _released_in_time) =
+                tokio::join!(biased; refund, shop.locks.shutdown(ms(10_500)));
+
+            assert_eq!(refund.unwrap(), expected, "lost: {is_lost}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn layer_that_inherits_still_cancels_its_handler_at_max_hold() {
+    let locks = LockClient::builder().memory_store(MemoryStore::new()).max_hold(SOON);
+    let locks = locks.build().unwrap();
+    let refund = LockLayer::new(&locks, "refund").on_lost(OnLost::Signal);
+    let permit = LockLayer::new(&locks, "provider").options(PERMIT);
+    let app = Router::new().route("/", post(pending::<()>).route_layer((refund, permit)));
+
+    let response = timeout(LONG, app.oneshot(testkit::http::post("/"))).await;
+
+    assert_eq!(response.expect("the handler is cancelled").unwrap().status(), 500);
 }
 
 #[tokio::test(start_paused = true)]
