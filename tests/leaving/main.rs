@@ -6,5 +6,8 @@
 
 mod oversales;
 mod programs;
+mod promise;
 mod shop;
+mod shops;
+mod streams;
 mod workers;

@@ -29,6 +29,7 @@ mod network;
 mod plan;
 mod release_order;
 mod restarts;
+mod sales;
 mod settling;
 mod socket;
 mod steps;

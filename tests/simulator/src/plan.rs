@@ -149,7 +149,7 @@ impl Plan {
         if confirms_early && seed.is_multiple_of(2) { plan.with_quick_hand_overs() } else { plan }
     }
 
-    /// The cover of a function that is cut off follows from its usual length, which random calls do not have.
+    /// The cover of a function that is cut off follows from the median length, which is short for random calls.
     fn with_sales(mut self) -> Self {
         use Feature::*;
         self.features.retain(|it| ![Drops, Fencing, Limited, Shared, Tasks].contains(it));

@@ -20,8 +20,8 @@ pub(crate) struct Statement<'a> {
     /// When the function's call was made.
     made_at: Duration,
     begun_at: Duration,
-    /// The usual length of the function, if its process has seen that. Otherwise zero.
-    usual: Duration,
+    /// Whether it is the function of a [sale](crate::sales). Others are promised only the shortest time.
+    pub(crate) is_sale: bool,
     /// Until when its locks were known to be valid.
     valid_until: Duration,
 }
@@ -44,17 +44,13 @@ impl<'a> Statement<'a> {
         held: &'a HeldLock,
     ) -> Self {
         let keys = keys.iter().copied().filter(|key| around.contains(key)).collect();
-        let (begun_at, usual, valid_until) = (sim().now(), Duration::ZERO, Duration::ZERO);
-        Self { process, held, keys, around, made_at, begun_at, usual, valid_until }
-    }
-
-    pub(crate) fn usually_takes(&mut self, usual: Duration) {
-        self.usual = usual;
+        let (begun_at, valid_until) = (sim().now(), Duration::ZERO);
+        Self { process, held, keys, around, made_at, begun_at, is_sale: false, valid_until }
     }
 
     /// Call this at each poll of the function.
     pub(crate) fn note_poll(&mut self) {
-        self.valid_until = sim().now() + self.held.remaining();
+        self.valid_until = sim().now() + sim().plan.on_client_clock(self.held.remaining());
     }
 
     /// The function has returned, so it has nothing in flight.
@@ -70,18 +66,18 @@ impl Drop for Statement<'_> {
         let (now, mut judge) = (sim.now(), sim.judge.borrow_mut());
         // A lock that is lost protects nothing any more.
         let is_lost = self.held.check().is_err_and(|error| error.kind() != LockErrorKind::ShutDown);
-        // The random part of the time can also end the lock before its lease does.
-        let latest = now + self.valid_until.saturating_sub(now) * 3 / 4;
-        let rest =
-            (sim.plan.on_client_clock(self.usual) * 3 / 2).saturating_sub(now - self.begun_at);
-        let after = |time: Duration| (now + time).min(latest).saturating_sub(ms(1));
+        let median = if self.is_sale { judge.sales[self.process].median() } else { Duration::ZERO };
+        let rest = sim
+            .plan
+            .on_client_clock((median * 3 / 2).saturating_sub(now - self.begun_at).min(LONGEST));
+        let after = |time: Duration| (now + time).min(self.valid_until).saturating_sub(ms(1));
         let mut landings = Vec::new();
         for name in self.keys.iter().filter(|_| !is_lost) {
             let key = judge.key(name);
             let is_first =
                 key.nested_wait_until.is_zero() || key.nested_wait_until + SHORTEST < self.made_at;
             let landing = Landing {
-                for_holders: after(rest.clamp(SHORTEST, LONGEST)),
+                for_holders: after(rest.max(SHORTEST)),
                 for_nested_calls: if is_first { after(SHORTEST) } else { Duration::ZERO },
             };
             note!("a statement under {name} takes effect at {landing:?}");
