@@ -37,6 +37,51 @@ async fn overlaps_after_losing_data(server: &RedisServer, scheme: &str) -> usize
     tokio::join!(overlaps(&rival, &holders), heal).0
 }
 
+/// As in a rolling update. No attempt to connect fails, and the holder hears of the move half a second
+/// after its rival.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn holder_stops_first_if_the_address_moves_to_an_empty_server() {
+    let [former, successor] = [(); 2].map(|()| RedisServer::start());
+    let [far, near] = [(); 2].map(|()| Proxy::start(former.address()));
+    let holders = hold(&far.url(), &[unique_key("moved")]).await;
+    let rival = patient(near.url()).connect().await.unwrap();
+    has_run_for_five_seconds(&successor).await;
+
+    for path in [&far, &near] {
+        path.lead_to(successor.address());
+    }
+    near.cut();
+    let cut = async {
+        sleep(ms(500)).await;
+        far.cut();
+    };
+
+    assert_eq!(tokio::join!(overlaps(&rival, &holders), cut).0, 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn client_that_was_idle_while_its_address_moved_is_served_immediately() {
+    let former = RedisServer::start();
+    let address = Proxy::start(former.address());
+    let idle = patient(address.url()).build().unwrap();
+    idle.on("before").run(async |_| ()).await.unwrap();
+    let successor = RedisServer::start();
+    address.lead_to(successor.address());
+    address.cut();
+
+    has_run_for_five_seconds(&successor).await;
+
+    assert_serves_a_short_wait(&idle).await;
+}
+
+async fn has_run_for_five_seconds(server: &RedisServer) {
+    eventually("the server's start is long ago", LONG, async || {
+        let info: String = server.run(&["INFO", "server"]);
+        !(0..5).any(|seconds| info.contains(&format!("uptime_in_seconds:{seconds}\r")))
+    })
+    .await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn process_that_starts_during_the_outage_lets_the_holder_stop_first() {
     let server = RedisServer::start();
@@ -170,11 +215,7 @@ async fn new_client_and_long_idle_client_are_served_immediately() {
     block_in_place(|| server.restart(Data::Lost));
     assert_serves_a_short_wait(&patient(server.url()).build().unwrap()).await;
 
-    eventually("the restart is long ago", LONG, async || {
-        let info: String = server.run(&["INFO", "server"]);
-        !(0..5).any(|seconds| info.contains(&format!("uptime_in_seconds:{seconds}\r")))
-    })
-    .await;
+    has_run_for_five_seconds(&server).await;
     assert_serves_a_short_wait(&idle).await;
     assert_serves_a_short_wait(&has_failed).await;
 }
