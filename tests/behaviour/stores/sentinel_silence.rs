@@ -2,7 +2,8 @@
 //!
 //! The stage `network` tests this with a real partition.
 
-use distlock::{LockClient, LockErrorKind};
+use distlock::{LockClient, LockError, LockErrorKind, distributed_lock};
+use futures_util::future::join_all;
 use testkit::{Proxy, RedisServer, SentinelSetup, eventually, patient, unique_key};
 use tokio::task::block_in_place;
 use tokio::time::{Instant, sleep};
@@ -138,6 +139,32 @@ async fn new_client_with_a_short_wait_reports_an_outage_if_most_sentinels_refuse
         let locks = patient(setup.url()).connect_timeout(ms(1_000)).build().unwrap();
         let error = locks.on(&unique_key("new")).wait(ms(1_500)).acquire().await.unwrap_err();
         error.kind() == LockErrorKind::Backend && error.to_string().contains("have been replaced")
+    })
+    .await;
+}
+
+/// A frozen sentinel accepts connections, so for a moment it looks like one that is only far away.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
+async fn run_unlocked_call_with_a_short_wait_runs_if_most_sentinels_are_frozen() {
+    #[distributed_lock(key = "cache:<id>", client = locks, wait = "500ms", on_unavailable = "run_unlocked")]
+    async fn refill(locks: &LockClient, id: u64) -> Result<(), LockError> {
+        Ok(())
+    }
+    let setup = block_in_place(SentinelSetup::start);
+    replicas(&setup).iter().for_each(|replica| replica.kill());
+    (1..3).for_each(|index| setup.pause_sentinel(index));
+
+    // On a busy machine, connecting can use up the wait.
+    eventually("no call of a new client fails", LONG, async || {
+        let locks = LockClient::builder().url(setup.url()).build().unwrap();
+        let call = async |id| {
+            sleep(ms(id * 50)).await;
+            refill(&locks, id).await.err()
+        };
+        let errors = Vec::from_iter(join_all((0..60).map(call)).await.into_iter().flatten());
+        println!("{} of 60 calls have failed: {:?}", errors.len(), errors.first());
+        errors.is_empty()
     })
     .await;
 }
