@@ -18,6 +18,10 @@ fn database_among_the_parameters_must_be_the_one_in_use() {
         ("redis://h?db=2", "write /2 after the host, or /0 to share locks"),
         ("redis://h/1?database=2", "write /2 after the host, or /1 to share locks"),
         ("rediss://h?DB=2", "write /2"),
+        ("redis://h?dbindex=2", "write /2"),
+        ("redis://h?db_index=2", "write /2"),
+        ("redis://h?defaultDatabase=2", "write /2"),
+        ("unix:///run/redis.sock?virtual_host=2", "db=2"),
         ("redisson+redis://h?db=2", "write /2"),
         ("redlock://a,b,c?db=2", "write /2"),
         ("redis-cluster://a,b?db=2", "write /2"),
@@ -27,7 +31,9 @@ fn database_among_the_parameters_must_be_the_one_in_use() {
         let text = fault_in(url);
         assert!(text.contains(told), "{url}: {text}");
     }
-    for url in ["redis://h?db=0", "redis://h/2?db=2", "redlock://a,b,c/2?db=2"] {
+    for url in
+        ["redis://h?db=0", "redis://h/2?dbindex=2", "redis://h/2?db=2", "redlock://a,b,c/2?db=2"]
+    {
         assert!(LockClient::builder().url(url).build().unwrap().__ignored_parameters().is_empty());
     }
 }
