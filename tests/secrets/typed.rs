@@ -158,7 +158,8 @@ fn hosts_after_the_path_are_refused() {
 /// Otherwise tests and production would share their locks, and the ticks of their jobs.
 #[test]
 fn prefix_for_keys_in_a_url_is_refused_unless_the_builder_has_a_namespace() {
-    for name in ["namespace", "keyPrefix", "key_prefix", "prefix"] {
+    for name in ["namespace", "keyPrefix", "key_prefix", "key-prefix", "global_keyprefix", "prefix"]
+    {
         let url = format!("redis://:PW@db/?{name}=prod");
         let error = refusal_of(&url);
         assert!(error.contains(name) && error.contains("on the builder"), "{error}");

@@ -42,8 +42,8 @@ impl StoreSettings {
         // Other clients take these for a prefix of their keys. Ignoring one would let tests and production
         // share their locks.
         let is_prefix = |name: &&str| {
-            ["namespace", "keyprefix", "key_prefix", "prefix"]
-                .contains(&&*name.to_ascii_lowercase())
+            ["namespace", "keyprefix", "globalkeyprefix", "prefix"]
+                .contains(&&*name.to_ascii_lowercase().replace(['-', '_'], ""))
         };
         let prefix = url.untaken().find(|(name, value)| is_prefix(name) && !value.is_empty());
         if let Some((name, _)) = prefix.filter(|_| !self.has_namespace) {
