@@ -4,7 +4,8 @@
 //! change takes no lock for a while, in which the holders must learn of their loss.
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use crate::faults::Fault;
 use crate::judge::{Rule, limit_of};
 use crate::plan::ms;
 use crate::users::KEYS;
-use crate::world::{Simulation, sim};
+use crate::world::{Simulation, sim, try_sim};
 
 /// The restarts of a run so far, and what the processes know of them.
 #[derive(Default)]
@@ -25,6 +26,14 @@ pub(crate) struct Restarts {
     connected: RefCell<BTreeSet<usize>>,
     /// The processes that have asked any server for its identity.
     introduced: RefCell<BTreeSet<usize>>,
+    /// For each process, the time from the start of its first connection that has failed until the last failure.
+    failing: RefCell<BTreeMap<usize, Range<Duration>>>,
+}
+
+/// A connection to Redis, from the first attempt to open it. Dropping this records that it has failed.
+pub(crate) struct Attempt {
+    process: usize,
+    begun_at: Duration,
 }
 
 struct Restart {
@@ -63,10 +72,12 @@ impl Restarts {
     pub(crate) fn see_command(&self, sim: &Simulation, process: usize, words: &[String]) {
         let mut all = self.all.borrow_mut();
         if words == ["INFO"] {
-            // A client that has started during an outage cannot tell a young server from a restarted one.
+            // A client that has seen a second of failures cannot tell a young server from a restarted one.
             // It stays new until it locks, since the reply to its first `INFO` may be lost.
             self.introduced.borrow_mut().insert(process);
-            let is_new = !self.connected.borrow().contains(&process) && sim.now() >= SEEN_OUTAGE;
+            let failed_for = self.failing.borrow().get(&process).map(|it| it.end - it.start);
+            let is_new = !self.connected.borrow().contains(&process)
+                && failed_for >= Some(sim.plan.on_client_clock(SEEN_OUTAGE));
             // A client that has been idle since the outage has no reason to pause.
             let lately = sim.now().saturating_sub(IDLE_AFTER)..=sim.now();
             if (is_new || all.last().is_some_and(|it| it.may_pause.contains(&process)))
@@ -113,6 +124,21 @@ impl Restarts {
         let (connected, may_pause) =
             (self.connected.borrow().clone(), self.introduced.borrow().clone());
         self.all.borrow_mut().push(Restart { at: sim.now(), lost, connected, may_pause });
+    }
+}
+
+impl Attempt {
+    pub(crate) fn begin(process: usize) -> Self {
+        Self { process, begun_at: sim().now() }
+    }
+}
+
+impl Drop for Attempt {
+    fn drop(&mut self) {
+        let Some(sim) = try_sim() else { return };
+        let mut failing = sim.restarts.failing.borrow_mut();
+        let time = failing.entry(self.process).or_insert(self.begun_at..self.begun_at);
+        *time = time.start.min(self.begun_at)..sim.now();
     }
 }
 

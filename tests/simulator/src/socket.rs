@@ -9,17 +9,19 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::mpsc;
 
 use crate::network::{ConnectionId, Direction, Network};
+use crate::restarts::Attempt;
 use crate::world::{note, sim};
 
 /// Connects `process`.
 pub(crate) async fn open(process: usize) -> io::Result<Box<dyn AsyncStream + Send + Unpin>> {
+    let attempt = Attempt::begin(process);
     let id = Network::connect(process).await?;
     let (sim, (inbox, arrived)) = (sim(), mpsc::unbounded_channel());
     sim.store.borrow_mut().accept(id, inbox.clone());
     sim.network.on_end(id, Direction::ToClient, Box::new(move || drop(inbox.send(Vec::new()))));
     let disconnect = move || crate::world::sim().store.borrow_mut().disconnect(id);
     sim.network.on_end(id, Direction::ToStore, Box::new(disconnect));
-    Ok(Box::new(Socket { id, arrived, unread: Vec::new() }))
+    Ok(Box::new(Socket { id, arrived, unread: Vec::new(), _attempt: attempt }))
 }
 
 struct Socket {
@@ -27,6 +29,7 @@ struct Socket {
     /// No bytes are the end of the connection.
     arrived: mpsc::UnboundedReceiver<Vec<u8>>,
     unread: Vec<u8>,
+    _attempt: Attempt,
 }
 
 impl AsyncRead for Socket {
