@@ -13,6 +13,7 @@ mod renewals;
 mod shutdown;
 mod sweep;
 mod takeovers;
+mod tokens;
 mod waking;
 
 use std::time::Duration;
