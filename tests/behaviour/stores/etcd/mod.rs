@@ -9,9 +9,10 @@ use std::time::Duration;
 
 use distlock::settings::LockOptions;
 use distlock::{LockClient, LockError, LockErrorKind, LockGuard};
+use futures_util::FutureExt;
 use futures_util::future::try_join_all;
 use tempfile::TempDir;
-use testkit::{Etcd, Orders, Process, eventually, free_port, patient, unique_key};
+use testkit::{Etcd, Orders, Process, Proxy, eventually, free_port, patient, unique_key};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
@@ -19,7 +20,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 use crate::access::accounts::with_users;
-use crate::common::{LONG, LockText, RENEWED, SOON, WOKEN, ms, unpolled};
+use crate::common::{LONG, LockText, RENEWED, SOON, WOKEN, literal, ms, unpolled};
 
 mod bursts;
 mod layer;
@@ -94,6 +95,30 @@ async fn shutdown_leaves_no_key_of_a_quick_function_that_was_dropped() {
     client.shutdown(LONG).await.unwrap();
 
     assert!(etcd.entries(&key).await.is_empty());
+}
+
+/// The client would release that key when its time is over, but etcd lets it expire in any case.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn shutdown_succeeds_if_etcd_falls_silent_while_the_key_of_a_dropped_function_expires() {
+    let (etcd, key) = (Etcd::start(&[]).await, unique_key("deploy"));
+    let path = Proxy::blind(etcd.address(0));
+    let client = client(format!("etcd://{}", path.address()));
+    let request = client.on(&key).name("sale").lease(LONG).wait(LONG);
+    request.clone().run(|_| sleep(ms(800))).await.unwrap();
+    let guard = request.acquire().await.unwrap();
+    let owner = guard.owner().to_owned();
+    assert!(guard.scope(pending::<()>()).now_or_never().is_none());
+    drop(guard);
+    // A key that is left to expire gets another owner. The client's requests for one key keep their order.
+    eventually("the key is left to expire", LONG, async || {
+        client.holder(literal(&key)).await.unwrap().is_none_or(|(holder, _)| holder != owner)
+    })
+    .await;
+    path.stall();
+
+    client.shutdown(SOON).await.unwrap();
+
+    eventually("the key expires", SOON, async || etcd.entries(&key).await.is_empty()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
