@@ -3,3 +3,4 @@
 mod crowds;
 mod groups;
 mod kinds;
+mod overloaded;
