@@ -1,4 +1,4 @@
-//! Duties that the instances of a service share: to lead, and to run a job once a tick.
+//! Duties that the instances of a service share: to lead, and to run a job at each tick.
 //!
 //! Both are loops around ordinary locks, and keep nothing else in the store.
 

@@ -9,6 +9,7 @@ use distlock::settings::OnLost;
 use distlock::tasks::LockScope;
 use distlock::testing::MemoryStore;
 use distlock::{FencingToken, LockClient, LockError, LockErrorKind, LockKey, lock_template};
+use futures_util::future::join_all;
 use testkit::{
     Proxy, RedisServer, Store, StoreServer, eventually, on_every_store, patient, unique_key,
     woken_within,
@@ -25,6 +26,7 @@ on_every_store! {
     successor_leads_once_the_work_has_ended_at_shutdown,
     leader_that_loses_its_lock_drops_the_work_and_leads_again,
     work_that_returns_ends_the_candidacy,
+    standby_succeeds_a_leader_whose_work_has_failed,
 }
 
 /// An instance that runs a leader.
@@ -145,6 +147,37 @@ async fn work_that_returns_ends_the_candidacy(store: Store) {
     Candidate::start(&store.client(), &key, |_| async {}).ends().await.unwrap();
 
     assert_eq!(store.owner_of(&key).await, None);
+}
+
+/// Several elections run side by side, because a standby that polls can also win by luck.
+async fn standby_succeeds_a_leader_whose_work_has_failed(store: Store) {
+    let [a, b] = ["a", "b"].map(|name| store.builder().instance(name).lease(LONG).build().unwrap());
+    let election = async |_| {
+        let (key, fails) = (unique_key("leader"), Arc::new(Notify::new()));
+        let signal = Arc::clone(&fails);
+        let failing = Candidate::start(&a, &key, move |_| {
+            let signal = Arc::clone(&signal);
+            async move {
+                signal.notified().await;
+                Err::<(), _>("no database")
+            }
+        });
+        let term = failing.leads(None).await;
+        let standby = Candidate::steady(&b, &key);
+        standby.follows("a").await;
+        queued(&store, &key, 1).await;
+        // By then, a standby that polls has reached its longest pause.
+        sleep(ms(1_000)).await;
+
+        fails.notify_one();
+
+        tokio::select! {
+            _ = standby.leads(Some(term)) => "b",
+            _ = failing.leads(Some(term)) => "a",
+        }
+    };
+
+    assert_eq!(join_all((0..10).map(election)).await, ["b"; 10]);
 }
 
 fn instances<const N: usize>(names: [&str; N]) -> (MemoryStore, [LockClient; N]) {

@@ -1,9 +1,14 @@
 //! Leaders and scheduled jobs.
 
 mod failed_runs;
+mod lateness;
 mod leader;
+mod nights;
 mod panicking_drop;
 mod refused_duties;
 mod scheduled;
+mod spawned;
+mod testing_page;
 mod two_jobs;
+mod until_done;
 mod zone_files;

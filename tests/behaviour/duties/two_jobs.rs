@@ -1,4 +1,4 @@
-//! A nightly job and a frequent job that must not overlap, set up as `jobs.md` advises. Each control
+//! A nightly job and a frequent job that must not overlap, set up as `Job` advises. Each control
 //! leaves out one part of that advice.
 
 use std::sync::Mutex;

@@ -8,7 +8,7 @@ use distlock::{LockClient, LockError, LockErrorKind};
 use futures_util::FutureExt;
 use testkit::{Store, on_every_store, unique_key};
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::common::{LONG, LockText, literal, ms};
 
@@ -99,4 +99,55 @@ async fn leader_that_never_asks_is_refused_its_next_lock() {
 
     led.unwrap();
     assert!(took <= MESSAGE, "{took:?}");
+}
+
+/// Serves with `leader` as the server, and a signal after one second. Returns how long the shutdown took.
+async fn serve_leader(
+    client: &LockClient,
+    leader: impl Future<Output = Result<(), LockError>>,
+) -> Duration {
+    let signal_at = Instant::now() + ms(1_000);
+    client.serve(sleep_until(signal_at), ms(25_000), |_| leader).await.unwrap();
+    signal_at.elapsed()
+}
+
+#[tokio::test(start_paused = true)]
+async fn leader_that_is_the_server_stops_as_soon_as_its_message_is_done() {
+    // The last message takes its second lock in the last fifth of the grace period.
+    for length in [ms(1_300), ms(15_000), ms(22_000)] {
+        let (client, shipped) = (LockClient::in_memory(), Cell::new(0));
+        let leader = client.leader(literal("relay")).run(async |term| {
+            while !term.is_stopping() {
+                client.on("charge").run(async |_| ()).await.unwrap();
+                sleep(length).await;
+                client.on("ship").run(async |_| shipped.set(shipped.get() + 1)).await.unwrap();
+            }
+        });
+
+        let took = serve_leader(&client, leader).await;
+
+        assert_eq!((took, shipped.get()), (length - ms(1_000), 1));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn idle_leader_that_is_the_server_stops_at_the_signal() {
+    let client = LockClient::in_memory();
+    let leader = client.leader(literal("relay")).run(async |term| term.stopping().await);
+
+    assert_eq!(serve_leader(&client, leader).await, Duration::ZERO);
+}
+
+#[tokio::test(start_paused = true)]
+async fn leader_beside_the_server_leads_until_the_server_has_ended() {
+    let (client, start, led_for) = (LockClient::in_memory(), Instant::now(), Cell::new(None));
+    let leader = client.leader(literal("relay")).run(async |term| {
+        term.stopping().await;
+        led_for.set(Some(start.elapsed()));
+    });
+    let server = |_| sleep(ms(5_000)).map(Ok::<(), LockError>);
+
+    tokio::try_join!(leader, client.serve(sleep(ms(1_000)), LONG, server)).unwrap();
+
+    assert_eq!(led_for.get(), Some(ms(5_000)));
 }
