@@ -336,6 +336,24 @@ fn claim_names_its_tick_and_says_nothing_of_the_run() {
 }
 
 #[test]
+fn keys_of_a_tick_say_whether_it_is_done() {
+    let place = Place::alone();
+    let web = Service::start(&place.server.url(), "web-1");
+    let job = web.locks.job(LockKey::literal("tidy")).at(SystemTime::now());
+    // Until the tick is done, it has only its claim.
+    web.runtime.block_on(job.run_once(|_| async { Err::<(), _>("no database") })).unwrap();
+    until("it is claimed", || json(&place, "ls --json tidy:")["tick"] == "begun, not done");
+    let claim = json(&place, "ls --json tidy:")["key"].as_str().unwrap().to_owned();
+    assert!(said(&place, "ls").contains("web-1 (tick begun, not done)"));
+
+    web.runtime.block_on(job.until_done(HALF_AN_HOUR).run_once(|_| async {})).unwrap();
+
+    until("both keys say so", || said(&place, "ls").matches("web-1 (tick done)").count() == 2);
+    let shown = said(&place, &format!("inspect {claim}"));
+    assert!(shown.contains("of the job tidy, which is done."), "{shown}");
+}
+
+#[test]
 fn on_postgres_locks_with_waiters_come_first_and_unjudged_holders_are_admitted() {
     let (place, server) = (Place::shared(), PostgresServer::start());
     let url = server.url("postgres");
