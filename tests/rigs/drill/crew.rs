@@ -175,7 +175,9 @@ impl<'a> Crew<'a> {
 
     /// The keys left in the store that should be gone.
     pub(crate) fn left_behind(&self) -> Result<Vec<String>> {
-        self.store.left_behind()
+        let mut keys = self.store.left_behind()?;
+        keys.retain(|key| !crate::job::is_of_a_tick(key));
+        Ok(keys)
     }
 
     fn start_process(&mut self, number: u32) -> Result<()> {

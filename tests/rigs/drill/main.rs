@@ -35,8 +35,11 @@
 //!   it was asked for;
 //! - each failed call and each lost lock had a cause: a fault that can harm locks struck that process or
 //!   that key near that time, or the machine itself stalled;
+//! - a job with `until_done`, which ticks each second on every process, skipped no tick. That is checked until
+//!   the store's clock is first set back, which prolongs the pause after an interrupted run by an hour;
 //! - nothing hung, no refusal came much later than `wait`, everybody worked again soon after each
-//!   fault, and at the end nothing was left in Redis but queues that expire within 15 seconds.
+//!   fault, and at the end nothing was left in Redis but the marks of those ticks, and queues that expire
+//!   within 15 seconds.
 //!
 //! The output ends with a table like the one below. Recovery from a fault is complete when every
 //! process, and on each key both the exclusive and the non-exclusive callers, have finished work
@@ -69,6 +72,7 @@ mod crew;
 mod critical_sections;
 mod failovers;
 mod fault;
+mod job;
 mod judge;
 mod peers;
 mod plan;

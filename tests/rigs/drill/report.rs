@@ -48,6 +48,8 @@ pub(crate) enum What {
     Entered(String, Room),
     /// The call, or a request of its body, returned this error. It had this holder limit.
     Failed(Outcome, Room, String),
+    /// A run of the job has finished this tick.
+    Finished(u64),
     /// The call takes far longer than its bounds allow.
     Hangs,
     /// The body came to its end.
@@ -142,6 +144,7 @@ impl fmt::Display for Report {
             What::Failed(outcome, room, error) => {
                 write!(f, "{head} failed {outcome} {room} {error}")
             }
+            What::Finished(tick) => write!(f, "{head} finished {tick}"),
             What::Hangs => write!(f, "{head} hangs"),
             What::Returned => write!(f, "{head} returned"),
             What::Ticked => write!(f, "{head} ticked"),
@@ -173,6 +176,7 @@ impl FromStr for Report {
                 let room = words.next().ok_or(())?.parse()?;
                 What::Failed(outcome()?, room, words.collect::<Vec<_>>().join(" "))
             }
+            "finished" => What::Finished(rest.parse().map_err(|_| ())?),
             "hangs" => What::Hangs,
             "returned" => What::Returned,
             "ticked" => What::Ticked,

@@ -44,6 +44,9 @@ pub(crate) fn run(plan: &Plan, program: &dyn Fn() -> Command) -> Result<bool> {
         run.crew.witness.judge().find(clock::now(), &text);
     }
     run.crew.witness.judge().demand_causes();
+    if plan.store.has_jobs {
+        run.crew.witness.judge().demand_ticks(clock::now());
+    }
     run.clear_line();
     Ok(table::show(&run.crew.witness.judge(), plan, run.start.elapsed()))
 }

@@ -31,6 +31,7 @@ pub(crate) struct Profile {
     pub(crate) kinds: &'static [Kind],
     /// Whether the store supports shared and limited locks.
     pub(crate) has_groups: bool,
+    pub(crate) has_jobs: bool,
     /// The leases that callers ask for. Most use the first.
     pub(crate) leases: [Duration; 2],
     /// How many replicas the callers wait for.
@@ -61,10 +62,15 @@ impl Profile {
         // This is etcd's shortest lease.
         Self { name: "etcd", leases: [Duration::from_secs(2); 2], ..Self::USUAL },
         // The session timeout replaces the lease.
-        Self { name: "zookeeper", url_end: "?session=2s", ..Self::USUAL },
-        Self { name: "file", kinds: &[Kind::Kill, Kind::Freeze], ..Self::USUAL },
+        Self { name: "zookeeper", has_jobs: false, url_end: "?session=2s", ..Self::USUAL },
+        Self { name: "file", has_jobs: false, kinds: &[Kind::Kill, Kind::Freeze], ..Self::USUAL },
         Self { name: "etcd-cluster", leases: [Duration::from_secs(2); 2], ..Self::REPLICATED },
-        Self { name: "zookeeper-ensemble", url_end: "?session=2s", ..Self::REPLICATED },
+        Self {
+            name: "zookeeper-ensemble",
+            has_jobs: false,
+            url_end: "?session=2s",
+            ..Self::REPLICATED
+        },
         Self { name: "postgres-standby", has_groups: true, ..Self::REPLICATED },
     ];
 
@@ -77,6 +83,7 @@ impl Profile {
         name: "",
         kinds: OF_SERVERS,
         has_groups: false,
+        has_jobs: true,
         leases: [LEASE, SHORTER_LEASE],
         min_replicas: 0,
         confirms_early: false,

@@ -56,6 +56,10 @@ pub(crate) fn show(judge: &Judge, plan: &Plan, took: Duration) -> bool {
     let calls: Vec<_> =
         judge.outcomes.iter().map(|(outcome, count)| format!("{count} {outcome}")).collect();
     println!("  calls: {}", calls.join(", "));
+    if plan.store.has_jobs {
+        let (finished, repeated) = judge.job.counts();
+        println!("  the job finished {finished} ticks, {repeated} of them more than once");
+    }
     if judge.held_up > 0 {
         println!(
             "  {} of the ticks in freezes come from threads that the machine itself held up",

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use distlock::LockClient;
 
+use crate::job;
 use crate::plan::WAIT;
 use crate::report::{Call, Outcome, Report, What};
 use crate::room::Room;
@@ -76,6 +77,11 @@ async fn work(order: Order) -> Result<(), String> {
     thread::spawn(move || watch.watch());
     let listener = Arc::clone(&worker);
     thread::spawn(move || listener.listen());
+    if worker.order.store.has_jobs {
+        let number = worker.numbers.fetch_add(1, Ordering::Relaxed);
+        let call = Call { process: worker.order.process, start: worker.order.start, number };
+        tokio::spawn(job::serve(locks.clone(), call, worker.witness.clone()));
+    }
     let tasks: Vec<_> = (0..worker.order.tasks)
         .map(|task| tokio::spawn(Arc::clone(&worker).work_on(task as usize)))
         .collect();

@@ -24,7 +24,8 @@ use crate::world::{note, sim};
 #[derive(Default)]
 pub(crate) struct Ticks {
     begun: RefCell<BTreeSet<Duration>>,
-    finished: RefCell<BTreeSet<Duration>>,
+    /// Each with the process that has finished it.
+    finished: RefCell<BTreeMap<Duration, usize>>,
     /// When each process began to drain.
     pub(crate) drains: RefCell<BTreeMap<usize, Duration>>,
     /// Whether a process was shut down without waiting for its tick.
@@ -75,21 +76,28 @@ fn leave_helper_behind(process: usize, term: Term) {
         .spawn(Some(Thread::callers(process)), helper.map(move |it| expect_cause_in(&it, &owner)));
 }
 
-/// Runs the job at those ticks that `process` claims.
+/// Runs the job at those ticks that fall to `process`. With `until_done`, every third tick fails once.
 pub(crate) async fn serve_ticks(process: usize, ticks: Rc<Ticks>) {
     let sim = sim();
     let job = sim.client(process).job(LockKey::literal(JOB)).every(PERIOD);
     let job = job.lease(sim.dice.pick(&sim.plan.leases));
+    let job = if sim.plan.is_until_done { job.until_done(WINDOW) } else { job };
     let served = job.__clock(|| UNIX_EPOCH + EPOCH + crate::world::sim().now()).run(async |tick| {
-        let at = tick.instant().duration_since(UNIX_EPOCH + EPOCH).expect("after the start");
+        // The window of `until_done` reaches back before the start.
+        let Ok(at) = tick.instant().duration_since(UNIX_EPOCH + EPOCH) else { return Ok(()) };
         note!("runs the tick of {at:?}");
         sim.judge.borrow_mut().bodies += 1;
         let is_first = ticks.begun.borrow_mut().insert(at);
-        // A restart loses the claim that marks a tick as done.
-        let is_forgotten = sim.restarts.has_struck_since(at);
-        sim.require(is_first || is_forgotten, Rule::Ticks, || {
-            format!("the tick of {at:?} runs twice")
-        });
+        let may_repeat = if sim.plan.is_until_done {
+            // A fault or the end of a shutdown can come between a success and its mark.
+            let finisher = ticks.finished.borrow().get(&at).copied();
+            let is_leaving = |finisher| ticks.drains.borrow().contains_key(&finisher);
+            finisher.is_none_or(is_leaving) || !sim.faults.is_calm()
+        } else {
+            // A restart loses the tick's claim.
+            is_first || sim.restarts.has_struck_since(at)
+        };
+        sim.require(may_repeat, Rule::Ticks, || format!("the tick of {at:?} runs twice"));
         let is_wanted = ticks.drains.borrow().get(&process).is_none_or(|drain| at <= *drain);
         sim.require(is_wanted, Rule::Ticks, || {
             format!("the tick of {at:?} is claimed after the drain")
@@ -101,7 +109,11 @@ pub(crate) async fn serve_ticks(process: usize, ticks: Rc<Ticks>) {
         statement.note_poll();
         sleep(sim.plan.time(&sim.dice, LONGEST_WORK)).await;
         statement.complete();
-        ticks.finished.borrow_mut().insert(at);
+        if sim.plan.is_until_done && is_first && at.as_secs().is_multiple_of(3 * PERIOD.as_secs()) {
+            return Err("the work failed");
+        }
+        ticks.finished.borrow_mut().insert(at, process);
+        Ok(())
     });
     expect_cause(&served.await, sim.now());
 }
@@ -109,11 +121,12 @@ pub(crate) async fn serve_ticks(process: usize, ticks: Rc<Ticks>) {
 /// Checks that each tick up to now has run, or is about to.
 pub(crate) fn expect_all(ticks: &Ticks) {
     let sim = sim();
+    let window = if sim.plan.is_until_done { WINDOW } else { Duration::ZERO };
     let due = (1..)
         .map(|count| PERIOD * count)
-        .take_while(|at| *at + LONGEST_WORK + sim.plan.grace() < sim.now());
+        .take_while(|at| *at + window + LONGEST_WORK + sim.plan.grace() < sim.now());
     for at in due {
-        sim.require(ticks.finished.borrow().contains(&at), Rule::Ticks, || {
+        sim.require(ticks.finished.borrow().contains_key(&at), Rule::Ticks, || {
             format!("the tick of {at:?} is lost")
         });
     }
@@ -123,4 +136,5 @@ pub(crate) const JOB: &str = "job";
 pub(crate) const LEADER: &str = "leader";
 
 pub(crate) const PERIOD: Duration = Duration::from_secs(2);
+const WINDOW: Duration = Duration::from_secs(8);
 const LONGEST_WORK: Duration = ms(100);

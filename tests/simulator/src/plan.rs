@@ -40,6 +40,8 @@ pub(crate) struct Plan {
     pub(crate) polls: bool,
     /// Whether the store [restarts](crate::restarts), besides the other faults.
     pub(crate) restarts: bool,
+    /// Whether the job, if there is one, has `until_done`.
+    pub(crate) is_until_done: bool,
 }
 
 /// A part of the API.
@@ -139,6 +141,7 @@ impl Plan {
             confirms_early,
             polls: run.polls(),
             restarts: run.restarts(),
+            is_until_done: seed % 3 == 1,
         };
         if seed % 20 == 9 {
             return plan.with_waiters_behind_min_hold();

@@ -12,6 +12,7 @@ use crate::causes::{Causes, Failure};
 use crate::clock::{Moment, between, nanos};
 use crate::critical_sections::{Body, Key, Loss, Stretch};
 use crate::fault::Kind;
+use crate::job::Ticks;
 use crate::report::{Call, Outcome, Poll, Report, What};
 use crate::room::Room;
 
@@ -32,6 +33,7 @@ pub(crate) struct Judge {
     period: Option<Kind>,
     completed_by_process: HashMap<u32, Moment>,
     pub(crate) causes: Causes,
+    pub(crate) job: Ticks,
     pub(crate) tallies: BTreeMap<Option<Kind>, Tally>,
     pub(crate) outcomes: BTreeMap<Outcome, u64>,
     /// Ticks that count as frozen because the machine, not a fault, stalled their thread.
@@ -64,6 +66,17 @@ pub(crate) struct Tally {
 impl Judge {
     pub(crate) fn new(origin: Moment) -> Self {
         Self { origin, ..Self::default() }
+    }
+
+    /// Checks that the job has worked, and has skipped no tick.
+    pub(crate) fn demand_ticks(&mut self, now: Moment) {
+        let set_back = self.faults.iter().find(|(kind, _)| *kind == Kind::ClockBack);
+        let skipped = self.job.skipped(set_back.map_or(now, |(_, when)| when.from));
+        if self.job.counts().0 == 0 {
+            self.find(now, "the job has finished no tick");
+        } else if !skipped.is_empty() {
+            self.find(now, &format!("the job has never finished the ticks {skipped:?}"));
+        }
     }
 
     /// Processes a report.
@@ -107,6 +120,7 @@ impl Judge {
                     );
                 }
             }
+            What::Finished(tick) => self.job.note(tick, at),
             What::Ticked => self.at_work(number, call, at, poll),
             What::Wrote(token) => {
                 self.at_work(number, call, at, poll);
