@@ -10,10 +10,34 @@ pub fn routes(db: PgPool) -> Router {
 }
 
 async fn revenue(State(db): State<PgPool>, Path(sku_id): Path<i64>) -> Result<Json<i64>, Error> {
-    match cached(&db, sku_id).await? {
-        Some(cents) => Ok(Json(cents)), // A hit takes no lock.
-        None => refill(&db, sku_id).await.map(Json),
+    // A hit takes no lock.
+    if let Some(cents) = cached(&db, sku_id).await? {
+        return Ok(Json(cents));
     }
+    if let Some(cents) = try_refill(&db, sku_id).await? {
+        return Ok(Json(cents));
+    }
+    wait_for_refill(sku_id).await?;
+    match cached(&db, sku_id).await? {
+        Some(cents) => Ok(Json(cents)),
+        None => refill_in_turn(&db, sku_id).await.map(Json), // That refill has failed.
+    }
+}
+
+#[distributed_lock(key = "revenue:lock:<sku_id>", wait = "0s", if_busy = Ok(None))]
+async fn try_refill(db: &PgPool, sku_id: i64) -> Result<Option<i64>, Error> {
+    refill(db, sku_id).await.map(Some)
+}
+
+// All waiters get this read lock together. An exclusive lock would let them leave only one by one.
+#[distributed_lock(key = "revenue:lock:<sku_id>", shared = true, wait = "15s")]
+async fn wait_for_refill(sku_id: i64) -> Result<(), Error> {
+    Ok(())
+}
+
+#[distributed_lock(key = "revenue:lock:<sku_id>", wait = "15s")]
+async fn refill_in_turn(db: &PgPool, sku_id: i64) -> Result<i64, Error> {
+    refill(db, sku_id).await
 }
 
 async fn cached(db: &PgPool, sku_id: i64) -> sqlx::Result<Option<i64>> {
@@ -21,9 +45,8 @@ async fn cached(db: &PgPool, sku_id: i64) -> sqlx::Result<Option<i64>> {
     sqlx::query_scalar(fresh).bind(sku_id).fetch_optional(db).await
 }
 
-#[distributed_lock(key = "revenue:lock:<sku_id>", wait = "15s")]
 async fn refill(db: &PgPool, sku_id: i64) -> Result<i64, Error> {
-    // The previous holder may have filled the cache while this call waited.
+    // The previous holder may have filled the cache since this request looked.
     if let Some(cents) = cached(db, sku_id).await? {
         return Ok(cents);
     }

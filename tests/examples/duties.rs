@@ -1,11 +1,10 @@
 //! The examples `leader` and `nightly` in two processes, of which the first is terminated, killed or
 //! frozen at work.
 
-use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::path::PathBuf;
 use std::process::{Child, Command};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
@@ -51,7 +50,7 @@ async fn frozen_leader_is_succeeded_and_wakes_up_as_a_standby() {
 }
 
 #[tokio::test]
-async fn terminated_job_ends_its_run_and_nobody_repeats_the_tick() {
+async fn terminated_job_ends_its_run_before_the_tick_is_taken_over() {
     let (stage, mut first, second) = job_at_work().await;
 
     first.signal(Signal::TERM);
@@ -59,21 +58,22 @@ async fn terminated_job_ends_its_run_and_nobody_repeats_the_tick() {
     let next_run = stage.says(&second, "begins").await;
     assert!(stage.says(&first, "leaves the rest").await < next_run, "{}", stage.log());
     first.exits_well().await;
-    stage.assert_no_tick_ran_twice();
+    stage.says(&second, "ends").await;
+    stage.assert_first_tick_was_taken_over();
 }
 
 #[tokio::test]
-async fn killed_job_goes_on_elsewhere_with_a_later_tick() {
+async fn killed_job_is_taken_over() {
     let (stage, first, second) = job_at_work().await;
 
     first.signal(Signal::KILL);
 
     stage.says(&second, "ends").await;
-    stage.assert_no_tick_ran_twice();
+    stage.assert_first_tick_was_taken_over();
 }
 
 #[tokio::test]
-async fn frozen_job_wakes_up_without_its_run_and_repeats_no_tick() {
+async fn frozen_job_is_taken_over_and_wakes_up_without_its_run() {
     let (stage, first, mut second) = job_at_work().await;
 
     first.signal(Signal::STOP);
@@ -83,8 +83,9 @@ async fn frozen_job_wakes_up_without_its_run_and_repeats_no_tick() {
     first.signal(Signal::CONT);
 
     eventually("the first runs a later tick", LONG, async || stage.lines(&first).len() > 1).await;
-    assert!(stage.lines(&first).iter().all(|line| line.starts_with("begins")), "{}", stage.log());
-    stage.assert_no_tick_ran_twice();
+    let lines = stage.lines(&first);
+    assert!(lines[1].starts_with("begins") && lines[1] != lines[0], "{}", stage.log());
+    stage.assert_first_tick_was_taken_over();
 }
 
 /// The first leads, and the second follows it.
@@ -99,7 +100,7 @@ async fn two_candidates() -> (Stage, Process, Process) {
     (stage, first, second)
 }
 
-/// The first is in a run that lasts for an hour, and the second has claimed a later tick.
+/// The first is in a run that lasts for an hour, and the second stands by.
 async fn job_at_work() -> (Stage, Process, Process) {
     let stage = Stage::new();
     let [first, second] = ["3600000", "0"].map(|work| {
@@ -107,16 +108,12 @@ async fn job_at_work() -> (Stage, Process, Process) {
         command.env("WORK_MS", work);
         command
     });
+    // The job then begins with the newest tick, and not with one whose window is about to end.
+    let newest = UNIX_EPOCH.elapsed().unwrap().as_secs() / 10 * 10;
+    stage.redis.run::<()>(&["SET", &format!("jobs:nightly:{newest}000"), "earlier", "EX", "300"]);
     let first = stage.start(first);
     stage.says(&first, "begins").await;
     let second = stage.start(second);
-    let owner = format!(":{}/", second.0.id());
-    let has_claimed = || {
-        let claims = stage.redis.run::<Vec<String>>(&["KEYS", "jobs:nightly:*"]);
-        claims.iter().any(|key| stage.redis.run::<String>(&["GET", key]).contains(&owner))
-    };
-    eventually("the second claims a tick", LONG, async || has_claimed()).await;
-    assert_eq!(stage.line(&second, "begins"), None, "no two runs at once");
     (stage, first, second)
 }
 
@@ -172,10 +169,10 @@ impl Stage {
         assert!(terms.is_sorted() && terms.first() < terms.last(), "{}", self.log());
     }
 
-    fn assert_no_tick_ran_twice(&self) {
-        let ticks = self.numbers("begins tick ");
-        let different = ticks.iter().collect::<BTreeSet<_>>().len();
-        assert!(different > 1 && different == ticks.len(), "{}", self.log());
+    fn assert_first_tick_was_taken_over(&self) {
+        let (begun, ended) = (self.numbers("begins tick "), self.numbers("ends tick "));
+        assert!(begun[0] == begun[1] && ended[0] == begun[0], "{}", self.log());
+        assert!(ended.is_sorted_by(|one, next| one < next), "none ends twice: {}", self.log());
     }
 }
 

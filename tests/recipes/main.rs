@@ -5,6 +5,7 @@
 //! the table on the page. `controls` are the wrong recipes: they show that the faults do harm.
 //! `races` runs both through `testing::race_rounds`, and `shop` buys from the printed program.
 //! `reruns`, `backlog`, `consumer` and `existing_key` each test one recipe that needs no database.
+//! `cache` sends a crowd to that recipe, and `outbox` runs the relay through failures and a deploy.
 //! `statements` runs the SQL of the page on fencing, `equal_tokens` interleaves it for two holders,
 //! and `owners` stamps from each kind of call. `two_primaries` has the recipes that `table` lacks.
 //! `traps` has the mistakes that the manual warns of, and `mishaps` has panics, hangs and pauses.
@@ -13,6 +14,7 @@
 
 mod backlog;
 mod behind_nginx;
+mod cache;
 mod consumer;
 mod controls;
 mod database;
@@ -22,6 +24,7 @@ mod errors_page;
 mod existing_key;
 mod instance;
 mod mishaps;
+mod outbox;
 mod owners;
 mod pages;
 mod pasted;
@@ -55,6 +58,9 @@ mod printed {
     }
     pub mod fenced {
         include!("../../examples/recipes/fenced.rs");
+    }
+    pub mod outbox {
+        include!("../../examples/recipes/outbox.rs");
     }
     pub mod payment;
     pub mod redis_stock {

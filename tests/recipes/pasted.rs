@@ -24,6 +24,7 @@ fn recipes_compile_with_the_dependencies_that_their_page_names() {
         ("shop", shop(&[transfer, payment, cart, cache, rerun, fenced]), shop_needs.clone()),
         ("stock in Redis", shop(&[example("redis_stock")]), shop_needs + &redis_needs),
         ("consumer", example("consumer"), consumer_needs),
+        ("outbox", example("outbox"), "distlock\nsqlx\ntokio".to_owned()),
         ("fencing", page("fencing"), "distlock".to_owned()),
         ("guards", page("guards"), "distlock\ntokio".to_owned()),
         ("migrating", page("migrating"), "distlock\ntokio".to_owned()),

@@ -20,7 +20,7 @@ use crate::printed::{fenced, stock};
 use crate::redis_data;
 use crate::trial::Work::{self, Cache, Cart, Fenced, Payment, RedisStock, Stock};
 
-include!("../../examples/recipes/relay.rs");
+include!("../../examples/recipes/tcp_proxy.rs");
 
 macro_rules! races {
     ($($name:ident: $work:expr, $prefix:literal;)+) => {$(
@@ -261,7 +261,7 @@ async fn send(app: &Router, request: Request<Body>) -> (StatusCode, String) {
 
 async fn test_database() -> PgPool {
     let url = Database::create().await.url("race", &Cable::lay().await);
-    relayed_pool(url.parse().unwrap()).await
+    proxied_pool(url.parse().unwrap()).await
 }
 
 async fn reset(db: &PgPool) {

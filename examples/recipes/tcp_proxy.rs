@@ -1,5 +1,5 @@
 /// A pool whose replies pass through this thread, so that each of them takes a step.
-async fn relayed_pool(options: PgConnectOptions) -> PgPool {
+async fn proxied_pool(options: PgConnectOptions) -> PgPool {
     let server = format!("{}:{}", options.get_host(), options.get_port());
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let options = options.host("127.0.0.1").port(listener.local_addr().unwrap().port());
