@@ -1,7 +1,7 @@
 //! The threads that keep locks alive.
 //!
-//! They run none of the program's code, which may block, apart from wakers and the `credentials`
-//! closure. Our own events and metrics go through `observe::relay`.
+//! They run none of the program's code, which may block, apart from wakers, the `credentials` closure
+//! and a `LockStore`. Our own events and metrics go through `observe::relay`.
 
 use std::cell::Cell;
 use std::sync::mpsc::{self, SendError};
