@@ -18,6 +18,7 @@ use tokio::sync::oneshot;
 pub use self::mysql::mysql_url;
 use super::redis_server::RedisServer;
 
+mod custom;
 mod etcd;
 #[cfg(target_os = "linux")]
 mod file;
@@ -197,6 +198,7 @@ stores! { $
     mysql: foreign groups offers order;
     etcd: foreign groups short unwatched;
     zookeeper: detach foreign groups leases min_hold;
+    custom: admin detach foreign groups offers order;
 }
 
 /// Runs a test on a runtime of its own. A test that hangs fails after five minutes.
