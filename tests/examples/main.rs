@@ -12,4 +12,5 @@ mod instance;
 mod instance_killed;
 mod lock_lost;
 mod service_stops;
+mod sqlite_store;
 mod stories;
