@@ -82,7 +82,7 @@ fn print_rows(store: &str, load: Load, peers: &[Kind], figures: &[Vec<f64>]) {
 const STORES: [(&str, &[Kind]); 7] = [
     ("redis-no-notifications", &[Kind::Rslock]),
     ("quorum", &[Kind::Rslock]),
-    ("postgres", &[Kind::PostgresRow, Kind::AdvisoryLock]),
+    ("postgres", &[Kind::PostgresRow, Kind::AdvisoryLock, Kind::CustomStore]),
     ("pgbouncer", &[Kind::PostgresRow]),
     ("mysql", &[Kind::MysqlRow, Kind::GetLock]),
     ("etcd", &[Kind::EtcdService]),

@@ -8,7 +8,7 @@ use socket2::SockAddr;
 use testkit::{MariadbServer, PostgresServer, RedisServer, StoreServer, ZookeeperServer};
 use testkit::{free_port, mysql_query, postgres_query};
 
-use super::locks::CREATE_TABLE;
+use super::locks::{CREATE_RECORDS, CREATE_TABLE};
 use crate::distance;
 
 /// A running store with the tables of all locks. It stops on drop.
@@ -28,7 +28,10 @@ impl Server {
         };
         let mut url = running.url_by(&proxies);
         match running {
-            StoreServer::Postgres(..) => drop(postgres_query(&url, CREATE_TABLE)),
+            StoreServer::Postgres(..) => {
+                postgres_query(&url, CREATE_TABLE);
+                postgres_query(&url, CREATE_RECORDS);
+            }
             StoreServer::Mysql(..) => drop(mysql_query(&url, CREATE_TABLE)),
             // As in production. With a single IP address, distlock would not use its relay.
             StoreServer::Zookeeper(_) => url = url.replace("127.0.0.1", "localhost"),

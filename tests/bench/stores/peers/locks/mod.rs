@@ -8,11 +8,14 @@ use redis::IntoConnectionInfo;
 use rslock::LockManager;
 use zookeeper_client::{Acls, CreateMode, LockOptions, LockPrefix};
 
+pub(super) use self::custom::CREATE_RECORDS;
+use self::custom::PostgresStore;
 use self::etcd::LockService;
 pub(super) use self::sql::CREATE_TABLE;
 use self::sql::Pool;
 use super::server::Server;
 
+mod custom;
 mod etcd;
 mod sql;
 
@@ -22,6 +25,7 @@ pub(super) enum Kind {
     Rslock,
     PostgresRow,
     AdvisoryLock,
+    CustomStore,
     MysqlRow,
     GetLock,
     EtcdService,
@@ -35,6 +39,7 @@ impl Kind {
             Self::Rslock => "rslock",
             Self::PostgresRow | Self::MysqlRow => "polled row",
             Self::AdvisoryLock => "advisory lock",
+            Self::CustomStore => "`LockStore`",
             Self::GetLock => "GET_LOCK",
             Self::EtcdService => "lock service",
             Self::ZookeeperClient => "zookeeper-client",
@@ -69,6 +74,12 @@ impl Instance {
             }
             Kind::PostgresRow => Self::Row(Pool::postgres(url).await),
             Kind::AdvisoryLock => Self::SessionLock(Pool::postgres(url).await),
+            Kind::CustomStore => {
+                let url = url.clone();
+                let builder = LockClient::builder().wait(Duration::from_secs(600));
+                let builder = builder.store(async move || PostgresStore::open(&url).await);
+                Self::Distlock(builder.connect().await.expect("the store runs"))
+            }
             Kind::MysqlRow => Self::Row(Pool::mysql(url).await),
             Kind::GetLock => Self::SessionLock(Pool::mysql(url).await),
             Kind::EtcdService => Self::Etcd(LockService::connect(proxies[0]).await),
