@@ -93,6 +93,7 @@ use std::fmt;
 /// | ZooKeeper | the transaction id (`zxid`) | when you move here from another store, when all data is lost, and after a restore |
 /// | Redisson's format | a counter for each key, starting at 1 | whenever Redis loses data, also in a failover, and when you move here without setting the counter |
 /// | memory | microseconds | when you move here from another store |
+/// | a [store of your own](crate::store::LockStore) | its counter | if that counter is lost or restored, and when you move here without setting it |
 ///
 /// Callers that pass a lock on within one process share an owner. If tokens go back and two such
 /// callers get the same token, the row accepts the first caller's late write.
