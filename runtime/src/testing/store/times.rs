@@ -73,7 +73,9 @@ pub(super) async fn check_end<S: LockStore>(
 /// A holder allows for a store whose clock is 1 % fast.
 fn require_lasted(since: Instant, asked: &str, time: Duration) -> Checked {
     let lasted = since.elapsed();
-    let breach = format!("after {asked} {time:?}, a record ended within {lasted:.1?}");
+    let breach = format!(
+        "after {asked} {time:?}, a record ended within {lasted:.1?}; round up, and add a step if the clock has steps"
+    );
     LastsAsAsked.require(lasted >= time * 99 / 100, &breach)
 }
 
