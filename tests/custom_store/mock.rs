@@ -83,6 +83,8 @@ struct Tables {
     tokens: HashMap<String, u64>,
 }
 
+type PlannedFault = (&'static str, &'static str, Fault);
+
 /// The store of one process.
 #[derive(Clone)]
 pub(crate) struct Mock {
@@ -90,7 +92,7 @@ pub(crate) struct Mock {
     clock_ahead: u64,
     connections: Arc<Semaphore>,
     /// For the methods and keys that begin with these texts.
-    faults: Arc<Mutex<Vec<(&'static str, &'static str, Fault)>>>,
+    faults: Arc<Mutex<Vec<PlannedFault>>>,
 }
 
 impl Server {

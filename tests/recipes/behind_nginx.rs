@@ -117,7 +117,7 @@ async fn uploads_that_the_layer_refuses_leave_the_site_up() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn uploads_that_are_refused_unread_disable_the_site_except_with_the_printed_settings() {
-    let import = any(async || axum::http::StatusCode::LOCKED);
+    let import = any(async || http::StatusCode::LOCKED);
     let instances = two_instances(home().route("/uploads/import", import)).await;
     let is_up_after_an_upload = async |nginx: &Nginx| {
         let upload = post("/uploads/import").map(|_| Body::from(vec![b'x'; 2_000_000]));

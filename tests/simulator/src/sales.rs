@@ -28,7 +28,7 @@ impl Sales {
         let (mut counted, mut doubtful) = (lengths(false), lengths(true));
         if self.0.len() > LAST && !doubtful.is_empty() {
             // It is unknown which ones are the last.
-            let shortest = counted.first().and(self.0.iter().map(|it| it.length).min());
+            let shortest = counted.first().and_then(|_| self.0.iter().map(|it| it.length).min());
             return shortest.unwrap_or_default();
         }
         counted.truncate(LAST);
