@@ -319,6 +319,38 @@ async fn run_that_finishes_in_an_outage_is_not_repeated() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn run_without_the_word_returns_although_it_finishes_in_an_outage() {
+    let night = Night::new(3 * SECOND);
+    let job = night.job(&night.store.client());
+    let outage = night.clone();
+    tokio::spawn(async move {
+        outage.until(SECOND).await;
+        outage.outage(HOUR).await;
+    });
+
+    let outcome = job.run_once(|tick| night.clone().work(0, tick)).await.unwrap();
+
+    assert_eq!(outcome, TickOutcome::Done);
+    assert!(night.now() < 10 * SECOND, "{:?}", night.now());
+}
+
+#[tokio::test(start_paused = true)]
+async fn run_that_has_finished_in_an_outage_does_not_delay_a_deploy() {
+    for set_up in [until_done, |job| job] {
+        let night = Night::new(3 * SECOND);
+        let (instance, outage) = (night.start(0, set_up), night.clone());
+        night.until(SECOND).await;
+        tokio::spawn(async move { outage.outage(HOUR).await });
+        night.until(2 * MINUTE).await;
+
+        let server = |_| async { Ok::<(), distlock::LockError>(()) };
+        instance.locks.serve(async {}, 25 * SECOND, server).await.unwrap();
+
+        assert!(night.now() < 2 * MINUTE + 5 * SECOND, "{:?}", night.now());
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn invalid_window_is_refused_at_the_start() {
     for window in [Duration::ZERO, 31 * DAY, Duration::MAX] {
         let job = LockClient::in_memory().job(literal(KEY)).every(DAY).until_done(window);
