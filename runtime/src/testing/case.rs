@@ -205,5 +205,4 @@ const UNNOTICED: &str = "A step ends at an `.await` that has to wait. To make th
 - or stamp the row with the fencing token and owner before you read it, or read it with FOR UPDATE;
 - and take the lock first, then the connection, and commit before the lock is released.";
 const STOPPED: &str = "A lost lock stops a locked function at any `.await` that has to wait. Make \
-    its writes one statement or one transaction. A transaction of sqlx also needs `on_lost = \
-    \"signal\"`.";
+    its writes one statement or one transaction.";

@@ -8,8 +8,7 @@ async fn sell_in(tx: &mut PgConnection, sku_id: i64) -> Result<bool, Error> {
 // Right: the pool goes in, and the transaction ends under the lock.
 #[distributed_lock(key = "stock:lock:<sku_id>")]
 async fn sell(db: &PgPool, sku_id: i64) -> Result<bool, Error> {
-    let pool = db.clone();
-    let mut tx = tokio::spawn(async move { pool.begin().await }).await??;
+    let mut tx = db.begin().await?;
     let is_sold = read_and_write(&mut tx, sku_id).await?;
     tx.commit().await?;
     Ok(is_sold)
