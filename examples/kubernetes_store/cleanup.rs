@@ -13,7 +13,7 @@ pub async fn every_minute(leases: Api<Lease>) {
         if let Err(error) = delete_ended(&leases).await {
             eprintln!("cannot delete the Leases that have ended: {error}");
         }
-        sleep(Duration::from_secs(60)).await;
+        sleep(Duration::from_mins(1)).await;
     }
 }
 

@@ -58,7 +58,7 @@ async fn main() -> Result<(), BoxError> {
         instances.push(builder.store(open.clone()).connect().await?);
     }
     let duties = async { tokio::try_join!(share_a_job(&instances), take_turns(&instances)) };
-    let (ticks, tokens) = timeout(Duration::from_secs(60), duties).await??;
+    let (ticks, tokens) = timeout(Duration::from_mins(1), duties).await??;
     println!("3 instances ran {ticks} ticks, none of them twice");
     println!("3 instances led one after the other, with the tokens {tokens:?}");
     for locks in instances {

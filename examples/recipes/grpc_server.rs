@@ -57,7 +57,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let lock = LockLayer::new(&locks, "tenant:<header:x-tenant>")
         .when(|call| call.uri().path() != "/shop.Stock/Sell")
         .hold(Hold::UntilBodyEnd)
-        .max_hold(Duration::from_secs(60));
+        .max_hold(Duration::from_mins(1));
     let authenticate = InterceptorLayer::new(move |call: Request<()>| match call.metadata().get("authorization") {
         Some(given) if *given == token => Ok(call),
         _ => Err(Status::unauthenticated("invalid token")),

@@ -62,7 +62,7 @@ async fn main() -> Result<(), BoxError> {
 async fn connect(path: PathBuf) -> Result<LockClient, BoxError> {
     let builder = LockClient::builder().store(async move || SqliteStore::open(path.clone()).await);
     // A process may have to wait for another's write, and for the disk.
-    Ok(builder.wait(Duration::from_secs(60)).connect().await?)
+    Ok(builder.wait(Duration::from_mins(1)).connect().await?)
 }
 
 async fn tell_the_story(folder: &Path) -> Result<(), BoxError> {

@@ -104,6 +104,6 @@ mod tests {
         assert_eq!(time(Duration::from_micros(300)), "0ms");
         assert_eq!(time(Duration::from_millis(9_960)), "10.0s");
         assert_eq!(time(Duration::from_secs(61)), "1m01s");
-        assert_eq!(time(Duration::from_secs(7_260)), "2h01m");
+        assert_eq!(time(Duration::from_mins(121)), "2h01m");
     }
 }

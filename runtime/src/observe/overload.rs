@@ -54,7 +54,7 @@ impl Refusals {
     }
 }
 
-const PERIOD: Duration = Duration::from_secs(60);
+const PERIOD: Duration = Duration::from_mins(1);
 
 /// Fewer refusals are ordinary contention.
 const FEWEST: u64 = 10;

@@ -88,5 +88,5 @@ impl Series {
     }
 }
 
-const LONGEST_GAP: Duration = Duration::from_secs(60);
+const LONGEST_GAP: Duration = Duration::from_mins(1);
 const MAX_KEYS: usize = 1000;

@@ -4,5 +4,5 @@ use distlock::LockClient;
 use distlock::layer::{Hold, LockLayer};
 
 fn lock(locks: &LockClient) -> LockLayer {
-    LockLayer::new(locks, "export").hold(Hold::UntilBodyEnd).max_hold(Duration::from_secs(300))
+    LockLayer::new(locks, "export").hold(Hold::UntilBodyEnd).max_hold(Duration::from_mins(5))
 }

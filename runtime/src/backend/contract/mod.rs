@@ -120,7 +120,7 @@ pub(crate) async fn eventually(what: &str, mut condition: impl FnMut() -> bool) 
 }
 
 // Long enough not to expire in a test: on a busy machine, a few hundred requests can take a minute.
-pub(crate) const LEASE: Duration = Duration::from_secs(300);
+pub(crate) const LEASE: Duration = Duration::from_mins(5);
 pub(crate) const KEEP: Duration = Duration::from_secs(200);
 pub(crate) const CLAIM: Duration = Duration::from_secs(100);
 pub(crate) const SHORT: Duration = Duration::from_millis(60);

@@ -71,7 +71,7 @@ impl RootFile {
 
 /// For this long after a change, the file only adds roots. A bundle whose writer is between two
 /// certificates is valid PEM, so only time tells it from a bundle from which a CA was removed.
-const WRITTEN_WITHIN: Duration = Duration::from_secs(60);
+const WRITTEN_WITHIN: Duration = Duration::from_mins(1);
 
 /// A small part of the default `connect_timeout`. A read that ends later serves the next connection.
 const READ_WITHIN: Duration = Duration::from_millis(250);

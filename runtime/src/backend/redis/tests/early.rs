@@ -7,7 +7,7 @@ use super::permissions::{documented, run_as, server_in_use};
 use super::*;
 
 /// Longer than any test waits for a reply. The connection's response timeout cuts it to five seconds.
-const WITHIN: Duration = Duration::from_secs(60);
+const WITHIN: Duration = Duration::from_mins(1);
 
 /// `first` holds a lock, for which `second` queues with the option `early_confirm`.
 struct Scene {

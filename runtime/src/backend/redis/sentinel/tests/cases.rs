@@ -167,7 +167,7 @@ impl Client {
     fn knowing(sentinels: usize, host: &'static str, epoch: u64) -> Self {
         let mut client = Self::new(sentinels);
         client.connect(&[(host, epoch)]);
-        client.now = client.now + Duration::from_secs(60);
+        client.now = client.now + Duration::from_mins(1);
         client
     }
 
