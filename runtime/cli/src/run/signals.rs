@@ -3,7 +3,7 @@
 use std::io;
 use std::thread;
 
-use nix::sys::signal::{SigSet, Signal};
+use nix::sys::signal::{SigSet, SigmaskHow, Signal};
 use nix::unistd::{Pid, getsid};
 use signal_hook::iterator::SignalsInfo;
 use signal_hook::iterator::exfiltrator::WithOrigin;
@@ -53,7 +53,7 @@ impl Received {
 
     /// Whether the signal asks the program to exit.
     pub(super) fn is_ending(self) -> bool {
-        ENDING.contains(&self.signal)
+        is_ending(self.signal)
     }
 
     /// Whether a running command already got this signal: it came from the terminal, or from the
@@ -67,12 +67,21 @@ impl Received {
     }
 }
 
+/// Whether `signal` asks a program to exit.
+pub(super) fn is_ending(signal: Signal) -> bool {
+    ENDING.contains(&signal)
+}
+
 /// Installs the signal handlers of the front and the keeper. Terminating signals that were ignored
 /// at startup stay ignored, also for the command, so that `nohup` works.
 pub(super) fn listen() -> io::Result<SignalsInfo<WithOrigin>> {
     let ending = ENDING.into_iter().filter(|signal| !is_in("self", "SigIgn", *signal));
     let own = [Signal::SIGCHLD, Signal::SIGCONT, NOTICE, STOPPED];
-    SignalsInfo::new(ending.chain(own).map(|signal| signal as i32))
+    // signal-hook drops a signal that arrives while it installs that signal's handler.
+    let before = SigSet::from_iter(ENDING).thread_swap_mask(SigmaskHow::SIG_BLOCK)?;
+    let signals = SignalsInfo::new(ending.chain(own).map(|signal| signal as i32));
+    before.thread_set_mask()?;
+    signals
 }
 
 /// Like `listen`, but delivers the signals through an async channel.
