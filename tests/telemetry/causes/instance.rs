@@ -12,6 +12,7 @@ use distlock::{LockClient, LockError, LockKey, distributed_lock};
 use http::{Request, Response};
 use tempfile::NamedTempFile;
 use testkit::{Orders, Process, eventually, patient};
+use tokio::sync::mpsc::unbounded_channel;
 use tokio::time::sleep;
 use tower::{Layer, ServiceExt, service_fn};
 
@@ -103,12 +104,21 @@ async fn child() {
     let route = LockLayer::new(&locks, "layer").layer(handler);
     tokio::spawn(route.oneshot(Request::new(Body::empty())));
     let guard = locks.lock(key("guard")).acquire().await.unwrap();
-    tokio::spawn(locks.leader(key("leader")).run(|_| pending::<()>()));
+    // A job or a leader that has its lock still asks the store before its work, and may let go again.
+    let (has_begun, mut begun) = unbounded_channel();
+    let work = move || {
+        has_begun.send(()).unwrap();
+        pending::<()>()
+    };
+    let lead = work.clone();
+    tokio::spawn(locks.leader(key("leader")).run(move |_| lead()));
+    begun.recv().await;
     // Redisson's format has no jobs.
     if !url.starts_with("redisson+") {
         names.push("job");
         let job = locks.job(key("job")).every(Duration::from_secs(1)).max_hold(2 * LONG);
-        tokio::spawn(job.run(|_| pending::<()>()));
+        tokio::spawn(job.run(move |_| work()));
+        begun.recv().await;
     }
     let is_held = |name| {
         let stored = format!("{namespace}:{name}");
