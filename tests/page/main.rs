@@ -9,9 +9,11 @@ use distlock::settings::LockClientBuilder;
 
 mod browser;
 mod diagnosis;
+mod figures;
 mod in_browser;
 mod operating;
 mod requests;
+mod returning;
 mod sample;
 mod search;
 mod truth;

@@ -11,7 +11,7 @@ use crate::diagnosis::connected;
 use crate::in_browser::{serve, two_clients};
 use crate::{PATIENCE, app, page_of};
 
-async fn open(page: LocksPage, rows: usize) -> Browser {
+pub(crate) async fn open(page: LocksPage, rows: usize) -> Browser {
     let address = serve(app(page.allow_unlock())).await;
     let mut browser = Browser::start();
     browser.open(&format!("http://{address}/admin/locks"));
@@ -120,26 +120,70 @@ async fn question_says_what_will_happen_to_a_resting_key_and_to_one_of_three_rea
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn question_frees_no_later_holder_that_shares_the_owner() {
-    let here = LockClient::builder().url("memory:").local_handoff(100, PATIENCE).wait(PATIENCE);
-    let here = here.lease(PATIENCE).build().unwrap();
-    let first = here.lock(lock_key!("a")).acquire().await.unwrap();
-    let (owner, next) =
-        (first.owner().to_owned(), tokio::spawn(here.lock(lock_key!("a")).acquire()));
+async fn question_warns_that_a_later_caller_of_the_same_process_may_hold_the_lock() {
+    let [here, elsewhere] = two_clients();
+    let _held = elsewhere.lock(lock_key!("a")).acquire().await.unwrap();
     let mut browser = open(page_of(&here), 1).await;
-    browser.wait_for("answer.waiting === 1 && answer.locks[0].holders[0].age_ms > 3000");
+
     ask(&mut browser, "a");
-    first.release().await.unwrap();
-    let next = next.await.unwrap().unwrap();
-    assert_eq!(next.owner(), owner);
 
-    // A refresh may begin at any moment.
-    browser.value(&format!("{CONFIRM}; load()"));
+    let question = text(&mut browser, "unlock");
+    assert!(question.contains("later caller of the same process may hold"), "{question}");
+}
 
-    browser.wait_for("element('done').textContent !== ''");
-    let done = text(&mut browser, "done");
-    assert!(done.contains("another caller"), "{done}");
-    next.extend(PATIENCE).await.unwrap();
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn failed_unlock_is_explained_in_a_sentence() {
+    let [here, elsewhere] = two_clients();
+    let _held = elsewhere.lock(lock_key!("a")).acquire().await.unwrap();
+    let mut browser = open(page_of(&here), 1).await;
+    browser.value(
+        "const real = fetch; window.fetch = async (url, options) => options.method === 'POST' ? reply() : real(url, options)",
+    );
+    ask(&mut browser, "a");
+    let status = |status: u16, kind: &str| {
+        format!(
+            "return new Response('No', {{ status: {status}, headers: {{ 'content-type': '{kind}' }} }})"
+        )
+    };
+
+    for (reply, sentence) in [
+        (
+            "throw new DOMException('signal timed out', 'TimeoutError')".to_owned(),
+            "The unlock may still happen: the service did not answer in time.",
+        ),
+        (
+            "throw new TypeError('Failed to fetch')".to_owned(),
+            "The unlock may still happen: the service cannot be reached.",
+        ),
+        (status(401, "text/plain"), "Nothing was changed: you are signed out, or may not"),
+        (status(403, "text/html"), "Nothing was changed: you are signed out, or may not"),
+        (status(409, "text/plain"), "Nothing was changed: No"),
+        (
+            status(502, "text/html"),
+            "The unlock may still happen: the service has answered with status 502.",
+        ),
+    ] {
+        browser.value(&format!("window.reply = () => {{ {reply} }}; unlock()"));
+
+        let told = text(&mut browser, "unlock-trouble");
+        assert!(told.starts_with(sentence), "{told}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn keys_of_a_jobs_tick_say_that_it_is_done() {
+    let [here, elsewhere] = two_clients();
+    let job = elsewhere.job(LockKey::literal("invoices")).every(Duration::from_hours(24));
+    let job = job.until_done(Duration::from_hours(24));
+    let _running = tokio::spawn(job.run(async |_| Ok::<_, std::io::Error>(())));
+    let address = serve(app(page_of(&here))).await;
+    let mut browser = Browser::start();
+
+    browser.open(&format!("http://{address}/admin/locks"));
+
+    browser.wait_for(
+        "[...document.querySelectorAll('.badge')].some(it => it.innerText === 'tick done')",
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -18,6 +18,16 @@ async fn scans(server: &RedisServer) -> u64 {
     calls.split(',').next().unwrap().parse().unwrap()
 }
 
+/// Waits until no page searches the server any more.
+pub(crate) async fn search_ends(server: &RedisServer) {
+    let mut before = scans(server).await;
+    let is_over = async || {
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        std::mem::replace(&mut before, scans(server).await) == before
+    };
+    eventually("the search ends", PATIENCE, is_over).await;
+}
+
 #[tokio::test]
 async fn viewers_share_one_search_that_ends_after_the_last_one() {
     let server = RedisServer::start();
@@ -48,12 +58,7 @@ async fn viewers_share_one_search_that_ends_after_the_last_one() {
     let scanned = scans(&server).await;
     assert!((20..80).contains(&scanned), "{scanned}");
     // The viewers have stopped polling.
-    let mut before = scanned;
-    let is_over = async || {
-        tokio::time::sleep(Duration::from_secs(3)).await;
-        std::mem::replace(&mut before, scans(&server).await) == before
-    };
-    eventually("the search ends", PATIENCE, is_over).await;
+    search_ends(&server).await;
 }
 
 #[tokio::test]

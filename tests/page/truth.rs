@@ -15,7 +15,7 @@ use crate::requests::{locks, unlock};
 use crate::{PATIENCE, app, page_of};
 
 /// Polls until the page's data `is_wanted`, and returns that.
-async fn shown(app: &Router, query: &str, is_wanted: impl Fn(&Value) -> bool) -> Value {
+pub(crate) async fn shown(app: &Router, query: &str, is_wanted: impl Fn(&Value) -> bool) -> Value {
     for _ in 0..1200 {
         let answer = locks(app, query).await;
         if is_wanted(&answer) {

@@ -2,7 +2,6 @@
 
 use std::future::poll_fn;
 use std::pin::pin;
-use std::time::Duration;
 
 use bytes::{Buf, BufMut};
 use http::StatusCode;
@@ -17,7 +16,7 @@ use crate::hold::refusal;
 use crate::survey::Monitor;
 use crate::util::instance::is_foreign;
 
-/// Force-unlocks the holder named in `body`: `key=..&owner=..&age_ms=..`, as the page shows them. Returns JSON
+/// Force-unlocks the holder named in `body`: `key=..&owner=..`, as the page shows them. Returns JSON
 /// on success, or a message for the viewer.
 ///
 /// If the call is dropped, the holder may or may not have lost the lock.
@@ -42,14 +41,10 @@ pub(super) async fn unlock<B: Body>(monitor: &Monitor, body: B) -> Result<String
             .find(|it| it.to_string() == owner)
             .map_or(owner, |it| it.as_str().to_owned().into());
     }
-    if let Some(age) = field(&body, "age_ms").and_then(|age| age.parse().ok())
-        && monitor.client().__has_passed_on(&key, &owner, Duration::from_millis(age)).await
-    {
-        return Ok(json!({ "has_passed_on": true }).to_string());
-    }
     let target = UnlockTarget::owner_of(&key, &owner);
     let unlocked = monitor.client().force_unlock(target).await.map_err(failed)?;
     monitor.forget_owner(&key, &owner);
+    monitor.refresh(&key).await;
     let may_run_ms = milliseconds(unlocked.may_run_for());
     Ok(json!({ "was_held": unlocked.was_held(), "may_run_ms": may_run_ms }).to_string())
 }

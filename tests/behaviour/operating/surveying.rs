@@ -19,6 +19,8 @@ on_every_store! {
     lock_whose_work_is_done_is_resting: admin min_hold,
     holders_of_a_read_lock_rest_one_by_one: admin groups min_hold,
     lock_on_its_way_to_another_process_is_detached: admin detach,
+    own_hold_is_never_doubted_while_the_store_has_it,
+    own_read_locks_are_never_doubted_while_the_store_has_them: groups,
 }
 
 async fn connected(url: &str, name: &str) -> LockClient {
@@ -28,6 +30,27 @@ async fn connected(url: &str, name: &str) -> LockClient {
 
 async fn diagnose(client: &LockClient, key: &str) -> LockReport {
     client.diagnose(literal(key), Duration::ZERO).await.unwrap()
+}
+
+async fn own_hold_is_never_doubted_while_the_store_has_it(store: Store) {
+    let (key, client) = (unique_key("own"), store.client());
+    let _held = client.on(&key).lease(LONG).acquire().await.unwrap();
+
+    let report = client.diagnose(literal(&key), ms(2000)).await.unwrap();
+
+    assert!(report.state == LockState::Held && report.holders.len() == 1, "{report:?}");
+}
+
+async fn own_read_locks_are_never_doubted_while_the_store_has_them(store: Store) {
+    let (key, clients) = (unique_key("own"), [store.client(), store.client()]);
+    let read = |at: usize| clients[at].on(&key).shared().lease(LONG).acquire();
+    let _held = (read(0).await.unwrap(), read(1).await.unwrap());
+
+    for client in &clients {
+        let report = client.diagnose(literal(&key), ms(2000)).await.unwrap();
+
+        assert_eq!(report.state, LockState::Held, "{report:?}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

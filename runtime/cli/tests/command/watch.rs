@@ -47,35 +47,21 @@ fn watch_shows_who_waits_and_ends_a_hold() {
 }
 
 #[test]
-fn questions_of_watch_and_unlock_free_no_later_holder_that_shares_the_owner() {
-    const LONG: Duration = Duration::from_secs(600);
+fn questions_of_watch_and_unlock_warn_that_a_later_caller_may_hold_the_lock() {
     let place = Place::alone();
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    let builder = LockClient::builder().url(place.server.url()).local_handoff(100, LONG);
-    let locks = runtime.block_on(builder.wait(LONG).lease(LONG).connect()).unwrap();
-    let acquire = || locks.lock(LockKey::literal("a")).acquire();
-    let first = runtime.block_on(acquire()).unwrap();
-    let next = runtime.spawn(acquire());
+    let locks = testkit::patient(place.server.url()).wait(Duration::from_mins(10));
+    let locks = runtime.block_on(locks.connect()).unwrap();
+    let _held = runtime.block_on(locks.lock(LockKey::literal("a")).acquire()).unwrap();
     let (watch, unlock) = (Terminal::open(&place), Terminal::open(&place));
     watch.enter("distlock watch");
-    watch.wait_for("1 held, 1 waiting");
-    until("the hold is old", || locks.held().holders()[0].age() > Some(Duration::from_secs(4)));
+    watch.wait_for("1 held");
+
     watch.press(&format!("{DOWN}x"));
-    watch.wait_for("y / n");
-    unlock.enter("distlock unlock a; echo code $?.");
-    unlock.wait_for("[y/N]");
-    let owner = first.owner().to_owned();
-    runtime.block_on(first.release()).unwrap();
-    let next = runtime.block_on(next).unwrap().unwrap();
-    assert_eq!(next.owner(), owner);
+    unlock.enter("distlock unlock a");
 
-    watch.press("y");
-    unlock.enter("y");
-
-    watch.wait_for("another caller");
-    unlock.wait_for("another caller");
-    unlock.wait_for("code 1.");
-    runtime.block_on(next.extend(LONG)).unwrap();
+    watch.wait_for("A later caller of that process may hold it by now.");
+    unlock.wait_for("A later caller of that process may hold it by now.");
 }
 
 #[test]
