@@ -27,6 +27,7 @@ async fn waiter_gets_its_lock_after_a_cancel_inside_a_transaction() {
     let in_the_way = other.on("awaited").lease(LONG).acquire().await.unwrap();
     let request = |key: &str| ours.on(key).lease(2 * RENEWED).wait(LONG).acquire();
     let _holds = tokio::try_join!(request("locked"), request("free")).unwrap();
+    renewed_together(&url).await;
     let _somebody = begin(&url, "SELECT FROM distlock.locks WHERE key = 'locked' FOR UPDATE").await;
     let is_cancelled = async || value(&url, "SELECT is_called FROM cancels") == "t";
     eventually("a statement is cancelled", LONG, is_cancelled).await;
@@ -37,6 +38,19 @@ async fn waiter_gets_its_lock_after_a_cancel_inside_a_transaction() {
     in_the_way.release().await.unwrap();
 
     drop(woken_within(WOKEN, waiting).await.expect("it is stuck").unwrap().unwrap());
+}
+
+/// Waits until one transaction has renewed both holds, which are due together from then on. A hold whose
+/// grant was slow is first renewed by itself, and a single renewal needs no transaction that is rolled back.
+async fn renewed_together(url: &str) {
+    let writers = "SELECT string_agg(DISTINCT xmin::text, ' ') FROM distlock.locks \
+                   WHERE key IN ('locked', 'free')";
+    let first = value(url, writers);
+    let is_renewed = async || {
+        let last = value(url, writers);
+        last != first && !last.contains(' ')
+    };
+    eventually("both holds are renewed together", LONG, is_renewed).await;
 }
 
 /// Starts a proxy to the server at `port`. While `cancels` is set, it puts a cancel in the place of each
