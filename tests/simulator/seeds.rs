@@ -171,14 +171,6 @@ fn try_lock_outlasts_two_pauses_on_a_drifting_clock() {
     expect_no_breach(StoreKind::Redis, 3_554_730_551..3_554_730_552);
 }
 
-/// In this run, one task has a call that waits and a call that connects, during a shutdown.
-#[test]
-fn task_with_two_calls_does_not_spin_during_a_shutdown() {
-    let run = Run::new(2_085_600_467, StoreKind::Redis);
-
-    assert!(run.play().breach.is_none(), "{}", run.explain());
-}
-
 #[test]
 fn a_seed_repeats_exactly_also_on_another_thread() {
     for store in [StoreKind::Memory, StoreKind::Redis] {

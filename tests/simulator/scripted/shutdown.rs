@@ -1,10 +1,13 @@
-//! A shutdown after a call was dropped while its acquire was on its way.
+//! A shutdown while calls are in progress, or were dropped with an acquire in flight.
 
-use distlock::LockClient;
+use std::future::poll_fn;
+use std::pin::pin;
+
+use distlock::{LockClient, LockKey};
 use futures_util::FutureExt;
 use tokio::time::{Instant, sleep};
 
-use crate::network::{Fault, Network, play};
+use crate::network::{Fault, Network, Request, play};
 use crate::{KEY, key, ms, seconds};
 
 /// The driver repeats the release on its own connection, where it finds no lock yet.
@@ -59,6 +62,59 @@ fn shutdown_succeeds_soon_if_the_connection_of_a_dropped_acquire_stays_silent() 
             assert!(start.elapsed() < limit, "{deadline:?}: {:?}", start.elapsed());
         });
     }
+}
+
+/// A locked function still gets locks during a shutdown. While one of its calls waits for a held key and
+/// another call connects, its task has nothing to do, and must not use a core.
+#[test]
+fn task_stays_idle_during_a_shutdown_while_one_call_waits_and_another_connects() {
+    play(async |network| {
+        let other = network.other().lock(key()).acquire().await.unwrap();
+        let client = network.client().await;
+        let connect_time = ms(500);
+        let work = client.lock(LockKey::literal("customer")).run(async |held| {
+            let mut waits = pin!(client.lock(key()).run(async |_| ()));
+            tokio::select! {
+                biased;
+                () = network.sent(Request::Named("contend")) => {}
+                ended = &mut waits => panic!("the call does not wait: {ended:?}"),
+            }
+            let closer = client.clone();
+            let shutdown = tokio::spawn(async move { closer.shutdown(seconds(30)).await });
+            held.stopping().await;
+            network.delay_connections(connect_time);
+            network.outage(ms(0));
+            let connects = async {
+                let start = Instant::now();
+                client.lock(LockKey::literal("stock")).run(async |_| ()).await.unwrap();
+                assert!(start.elapsed() >= connect_time, "the call did not have to connect");
+                other.release().await.unwrap();
+            };
+            // The order matters: a poll of `waits` can wake the task only if `connects` has already
+            // registered its waker again.
+            let ((), waited) = tokio::join!(biased; connects, waits);
+            waited.map(|()| shutdown)
+        });
+
+        let shutdown = without_spinning(work).await.unwrap().unwrap();
+
+        shutdown.await.unwrap().unwrap();
+    });
+}
+
+/// Awaits `future`, and fails if it is polled again and again while no time passes. Paused time advances
+/// only when all tasks are idle, so a task that spins would otherwise hang the test.
+async fn without_spinning<F: Future>(future: F) -> F::Output {
+    let mut future = pin!(future);
+    let (mut polled_at, mut polls) = (Instant::now(), 0);
+    poll_fn(|context| {
+        let now = Instant::now();
+        polls = if now == polled_at { polls + 1 } else { 1 };
+        polled_at = now;
+        assert!(polls < 1_000, "the task spins: it was polled {polls} times at one instant");
+        future.as_mut().poll(context)
+    })
+    .await
 }
 
 fn drop_a_call(client: &LockClient) {
