@@ -165,12 +165,6 @@ fn hand_over_of_a_lock_that_was_freed_by_force_may_fail_the_waiter() {
     assert!(run.play().breach.is_none(), "{}", run.explain());
 }
 
-/// In this run, Redis restarts twice, and a try-lock wakes just before the end of the second pause.
-#[test]
-fn try_lock_outlasts_two_pauses_on_a_drifting_clock() {
-    expect_no_breach(StoreKind::Redis, 3_554_730_551..3_554_730_552);
-}
-
 #[test]
 fn a_seed_repeats_exactly_also_on_another_thread() {
     for store in [StoreKind::Memory, StoreKind::Redis] {

@@ -1,9 +1,11 @@
 //! A network in front of the memory store, on which a test decides what happens to each request.
+//!
+//! It also leads to a [`RedisServer`], whose only fault is a restart.
 
 use std::cell::RefCell;
 use std::io;
 use std::rc::Rc;
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 use std::task::Waker;
 use std::time::Duration;
 
@@ -19,6 +21,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::connection::{Connection, LATENCY};
+use crate::redis_server::RedisServer;
 use crate::{KEY, LEASE, seconds};
 
 /// What happens to a request. Each duration counts from when the request is sent.
@@ -63,6 +66,9 @@ pub(crate) struct Network(Arc<Shared>);
 struct Shared {
     store: MemoryStore,
     other: LockClient,
+    redis: RedisServer,
+    /// Since when the clock of the clients under test runs slow.
+    slow_since: OnceLock<Instant>,
     state: Mutex<State>,
     /// The name of each request so far.
     sent: watch::Sender<Vec<&'static str>>,
@@ -95,8 +101,9 @@ pub(crate) fn play<T>(test: impl AsyncFnOnce(Network) -> T) -> T {
         let (store, sent) = (MemoryStore::new(), watch::Sender::default());
         // Built before the world is set, so that it bypasses the network.
         let other = builder_on(&store).build().unwrap();
+        let (redis, slow_since, replied) = (RedisServer::start(), OnceLock::new(), Notify::new());
         let network =
-            Network(Arc::new(Shared { store, other, state, sent, replied: Notify::new() }));
+            Network(Arc::new(Shared { store, other, redis, slow_since, state, sent, replied }));
         let dice = fastrand::Rng::with_seed(0).into();
         let release_order = Rc::clone(&release_order);
         set_world(Some(Rc::new(Scripted { network: network.clone(), start, dice, release_order })));
@@ -116,6 +123,10 @@ pub(crate) fn play<T>(test: impl AsyncFnOnce(Network) -> T) -> T {
 impl Network {
     pub(crate) fn store(&self) -> &MemoryStore {
         &self.0.store
+    }
+
+    pub(crate) fn redis(&self) -> &RedisServer {
+        &self.0.redis
     }
 
     /// A builder for the client under test.
@@ -156,6 +167,12 @@ impl Network {
     /// From now on, opening a connection takes this `time`.
     pub(crate) fn delay_connections(&self, time: Duration) {
         self.state().connect_time = time;
+    }
+
+    /// From now on, the clock of the clients under test loses 9 ms in each second of tokio's timers. That
+    /// is within the library's margin for drift.
+    pub(crate) fn slow_down_clock(&self) {
+        self.0.slow_since.get_or_init(Instant::now);
     }
 
     /// The names of all requests so far.
@@ -261,7 +278,8 @@ struct Scripted {
 
 impl World for Scripted {
     fn now(&self) -> Duration {
-        seconds(1_000) + self.start.elapsed()
+        let slow_for = self.network.0.slow_since.get().map_or(Duration::ZERO, Instant::elapsed);
+        seconds(1_000) + self.start.elapsed() - slow_for * 9 / 1_000
     }
 
     fn draw(&self) -> u64 {
@@ -284,7 +302,8 @@ impl World for Scripted {
         &self,
         _: &str,
     ) -> BoxFuture<'static, io::Result<Box<dyn AsyncStream + Send + Unpin>>> {
-        unreachable!("these tests use the memory store")
+        let socket = self.network.redis().open_socket();
+        Box::pin(async { Ok(Box::new(socket) as _) })
     }
 
     fn open_line(&self, closed: Action) -> BoxFuture<'static, io::Result<Arc<dyn Line>>> {
