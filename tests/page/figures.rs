@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use crate::diagnosis::connected;
+use crate::in_browser::two_clients;
 use crate::requests::{locks, unlock};
 use crate::truth::shown;
 use crate::{PATIENCE, app, page_of};
@@ -162,10 +163,74 @@ async fn unlock_is_followed_by_the_next_holder_and_by_no_note() {
 
 #[tokio::test(start_paused = true)]
 async fn note_on_unjudged_holders_does_not_speak_of_another_store() {
-    let [here, elsewhere] = crate::in_browser::two_clients();
+    let [here, elsewhere] = two_clients();
     let _held = elsewhere.lock(LockKey::literal("a")).acquire().await.unwrap();
 
     let notes = here.survey("").once().await.unwrap().notes.concat();
 
     assert!(notes.contains("half of its lease") && !notes.contains("ZooKeeper"), "{notes}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn lock_is_not_free_while_it_is_being_unlocked() {
+    let [here, elsewhere] = two_clients();
+    let _held = elsewhere.lock(lock_key!("a")).acquire().await.unwrap();
+    let look = async {
+        sleep(Duration::from_millis(100)).await;
+        here.diagnose(lock_key!("a"), Duration::ZERO).await.unwrap()
+    };
+
+    let (unlocked, report) = tokio::join!(here.force_unlock(lock_key!("a")), look);
+
+    assert!(unlocked.unwrap().was_held());
+    assert!(report.state == LockState::Held && report.is_judged(), "{report:?}");
+    assert!(report.explanation.unwrap().contains("being unlocked"));
+}
+
+#[tokio::test]
+async fn lost_holds_are_found_among_many_that_fill_the_screen() {
+    let server = RedisServer::start();
+    let [here, next] =
+        [connected(server.url(), "web-1").await, connected(server.url(), "web-2").await];
+    let key = |id: usize| LockKey::verbatim(format!("stock:{id:04}"));
+    let _held = try_join_all((0..3000).map(|id| here.lock(key(id)).acquire())).await.unwrap();
+    let app = app(page_of(&here));
+    shown(&app, "sort=key", |answer| answer["starting"] == false).await;
+
+    let mut taken = Vec::new();
+    for id in (1000..3000).step_by(100) {
+        server.run::<()>(&["DEL", &format!("stock:{id:04}")]);
+        taken.push(next.lock(key(id)).acquire().await.unwrap());
+    }
+
+    // A look at every key in turn would take 150 rounds, which is longer than this waits.
+    let answer = shown(&app, "sort=key", |answer| answer["problems"] == 20).await;
+    // The page's own process knows all its names.
+    assert!(!answer["note"].as_str().unwrap().contains("names"), "{}", answer["note"]);
+}
+
+#[tokio::test]
+async fn busy_semaphore_never_claims_fewer_waiters_than_it_has() {
+    let server = RedisServer::start();
+    for name in ["web-1", "web-2", "web-3"] {
+        let client = connected(server.url(), name).await;
+        for length in 40..45 {
+            let client = client.clone();
+            let call = move || client.lock(lock_key!("api")).max_holders(10);
+            let work = move |_| sleep(Duration::from_millis(length));
+            tokio::spawn(async move { while call().run(work).await.is_ok() {} });
+        }
+    }
+    let app = app(page_of(&connected(server.url(), "viewer").await));
+    shown(&app, "", |answer| answer["locks"][0]["waited_ms"].is_u64()).await;
+
+    let mut counts = Vec::new();
+    for _ in 0..60 {
+        counts.push(locks(&app, "").await["callers"].as_str().unwrap().to_owned());
+        sleep(Duration::from_millis(100)).await;
+    }
+
+    // Five wait, apart from the moments in which a permit changes hands.
+    let is_too_few = |count: &&String| count.parse::<u32>().is_ok_and(|exact| exact < 5);
+    assert!(counts.iter().filter(is_too_few).count() < 20, "{counts:?}");
 }

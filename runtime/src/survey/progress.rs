@@ -35,6 +35,8 @@ pub(super) struct Progress {
     pub(super) not_judged_until: Timestamp,
     /// The keys on viewers' screens, and when each was last shown.
     pub(super) in_focus: HashMap<Arc<str>, Timestamp>,
+    /// The keys that our client holds alone, although the store has shown another holder. A look decides.
+    pub(super) disputed: Vec<Arc<str>>,
 }
 
 impl Progress {
@@ -58,6 +60,7 @@ impl Progress {
         let Known { looks, locks, .. } = &mut self.known;
         looks.retain(|key| locks.contains_key(key) || self.in_focus.contains_key(key));
         let known = &self.known;
+        urgent.append(&mut self.disputed);
         urgent.extend(known.keys_with_missed_roll_call());
         urgent.extend(known.waits.keys().chain(known.unlisted()).cloned());
         urgent.extend(known.timeouts.iter().map(|timeouts| Arc::clone(&timeouts.key)));

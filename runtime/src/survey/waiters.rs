@@ -1,8 +1,8 @@
 //! Counts the callers that wait for a lock, from the store's queue and from what clients reported.
 //!
 //! The holders, the queue and the reports were read at different moments, between which a hot lock changes
-//! hands many times. So a caller must not count as a waiter if it is shown as the holder, and a wait is not
-//! assumed to have gone on since its report.
+//! hands many times. So a wait is not assumed to have gone on since its report. And if a client is shown with
+//! other holds than it reported, its count is only a lower bound, without the callers that are shown as holders.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -47,29 +47,36 @@ impl<'a> Waits<'a> {
         let others = others.filter(|wait| client_of(&wait.client) != own);
         let reported = others.chain(self.own_waits.get(key)).map(|wait| {
             let client = client_of(&wait.client);
-            let holds = match self.holds.get(&(key, client)) {
-                _ if client == own => own_holds,
-                // An answer that was cut does not say how many they were.
-                _ if self.known.are_answers_cut => usize::MAX,
-                holds => holds.copied().unwrap_or_default(),
-            };
+            let reported_holds = self.holds.get(&(key, client)).copied().unwrap_or_default();
+            let holds = if client == own { own_holds } else { reported_holds };
             let is_its = |report: &&HolderReport| {
                 !matches!(report.state, LockState::Resting | LockState::Detached)
                     && client_of(report.holder.owner().as_str()) == client
             };
-            let shown_as_holders = holders.iter().filter(is_its).count().saturating_sub(holds);
+            let shown = holders.iter().filter(is_its).count();
+            let callers = wait.callers.saturating_sub(shown.saturating_sub(holds));
             let waiter = WaiterReport {
                 instance: who(&wait.client).into_owned(),
                 kind: None,
-                callers: Count::Exactly(wait.callers.saturating_sub(shown_as_holders)),
+                callers: if shown == holds { Count::Exactly } else { Count::AtLeast }(callers),
                 waited: Some(wait.waited),
                 stands_by: wait.stands_by,
             };
             (client, waiter)
         });
         let mut waiters = in_order_of_queue(lock, reported.collect(), self.own);
-        waiters.retain(|waiter| waiter.callers != Count::Exactly(0));
+        waiters.retain(|waiter| waiter.callers.known() > 0);
         waiters
+    }
+
+    /// Whether a client has lost some of its permits of `key` since it reported. Its callers may now wait for
+    /// the permits that it has kept, without an entry in the store's queue.
+    pub(super) fn may_lack_callers(&self, holders: &[HolderReport], key: &str) -> bool {
+        let mut shown: HashMap<_, usize> = HashMap::new();
+        for report in holders.iter().filter(|report| !report.is_own) {
+            *shown.entry(client_of(report.holder.owner().as_str())).or_default() += 1;
+        }
+        shown.into_iter().any(|(client, shown)| self.holds.get(&(key, client)) > Some(&shown))
     }
 }
 
@@ -80,16 +87,14 @@ fn in_order_of_queue(
     own: ClientId,
 ) -> Vec<WaiterReport> {
     let mut waiters: Vec<WaiterReport> = Vec::new();
-    let mut places = HashMap::new();
+    // For each client, its place in `waiters` and the number of its entries.
+    let mut places: HashMap<_, (usize, usize)> = HashMap::new();
     for (owner, _) in &lock.queue {
         let client = client_of(owner.as_str());
         // An owner of stored format 1 or 2 has no id for its client, so its name stands in.
         let identity = (client, who(owner.as_str()));
-        if let Some(&place) = places.get(&identity) {
-            let waiter: &mut WaiterReport = &mut waiters[place];
-            if let Count::AtLeast(entries) = &mut waiter.callers {
-                *entries += 1;
-            }
+        if let Some((_, entries)) = places.get_mut(&identity) {
+            *entries += 1;
             continue;
         }
         let its_own = reported.iter().position(|(sender, _)| client.is_some() && *sender == client);
@@ -105,8 +110,13 @@ fn in_order_of_queue(
                 stands_by: false,
             },
         };
-        places.insert(identity, waiters.len());
+        places.insert(identity, (waiters.len(), 1));
         waiters.push(WaiterReport { kind: Some(owner.kind()), ..waiter });
+    }
+    for (place, entries) in places.into_values() {
+        if let Count::AtLeast(callers) = &mut waiters[place].callers {
+            *callers = entries.max(*callers);
+        }
     }
     waiters.extend(reported.into_iter().map(|(_, waiter)| waiter));
     waiters
