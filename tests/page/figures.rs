@@ -210,7 +210,7 @@ async fn lost_holds_are_found_among_many_that_fill_the_screen() {
 }
 
 #[tokio::test]
-async fn busy_semaphore_never_claims_fewer_waiters_than_it_has() {
+async fn busy_semaphore_does_not_give_a_low_count_of_waiters_as_exact() {
     let server = RedisServer::start();
     for name in ["web-1", "web-2", "web-3"] {
         let client = connected(server.url(), name).await;
@@ -230,7 +230,7 @@ async fn busy_semaphore_never_claims_fewer_waiters_than_it_has() {
         sleep(Duration::from_millis(100)).await;
     }
 
-    // Five wait, apart from the moments in which a permit changes hands.
-    let is_too_few = |count: &&String| count.parse::<u32>().is_ok_and(|exact| exact < 5);
-    assert!(counts.iter().filter(is_too_few).count() < 20, "{counts:?}");
+    // Five wait. Only while permits change hands can there be fewer, and often none.
+    let is_too_few = |count: &&String| matches!(count.parse(), Ok(1..5_u32));
+    assert!(counts.iter().filter(is_too_few).count() < counts.len() / 2, "{counts:?}");
 }

@@ -11,6 +11,7 @@ use super::known::{Known, KnownLock};
 use super::report::{Count, HolderReport, LockState, WaiterReport};
 use super::source::Source;
 use crate::backend::roll_call::report::ReportedWait;
+use crate::client::LockOwner;
 use crate::util::instance::who;
 use crate::util::owner_id::{ClientId, client_of};
 
@@ -49,11 +50,7 @@ impl<'a> Waits<'a> {
             let client = client_of(&wait.client);
             let reported_holds = self.holds.get(&(key, client)).copied().unwrap_or_default();
             let holds = if client == own { own_holds } else { reported_holds };
-            let is_its = |report: &&HolderReport| {
-                !matches!(report.state, LockState::Resting | LockState::Detached)
-                    && client_of(report.holder.owner().as_str()) == client
-            };
-            let shown = holders.iter().filter(is_its).count();
+            let shown = at_work(holders).filter(|it| client_of(it.as_str()) == client).count();
             let callers = wait.callers.saturating_sub(shown.saturating_sub(holds));
             let waiter = WaiterReport {
                 instance: who(&wait.client).into_owned(),
@@ -69,15 +66,26 @@ impl<'a> Waits<'a> {
         waiters
     }
 
-    /// Whether a client has lost some of its permits of `key` since it reported. Its callers may now wait for
-    /// the permits that it has kept, without an entry in the store's queue.
+    /// Whether the permits of a read lock or semaphore have changed hands since the clients reported. Callers
+    /// may then wait for the permits that their process has kept, without an entry in the store's queue.
     pub(super) fn may_lack_callers(&self, holders: &[HolderReport], key: &str) -> bool {
+        let Some(waits) = self.known.waits.get(key) else { return false };
         let mut shown: HashMap<_, usize> = HashMap::new();
-        for report in holders.iter().filter(|report| !report.is_own) {
-            *shown.entry(client_of(report.holder.owner().as_str())).or_default() += 1;
+        for owner in at_work(holders).filter(|owner| !owner.kind().is_exclusive()) {
+            *shown.entry(client_of(owner.as_str())).or_default() += 1;
         }
-        shown.into_iter().any(|(client, shown)| self.holds.get(&(key, client)) > Some(&shown))
+        shown.remove(&Some(self.own));
+        shown.into_iter().any(|(client, shown)| match self.holds.get(&(key, client)) {
+            Some(reported) => *reported != shown,
+            None => waits.iter().any(|wait| client_of(&wait.client) == client),
+        })
     }
+}
+
+/// The owners of those `holders` under which a caller works.
+fn at_work(holders: &[HolderReport]) -> impl Iterator<Item = &LockOwner> {
+    let is_idle = |state| matches!(state, LockState::Resting | LockState::Detached);
+    holders.iter().filter(move |it| !is_idle(it.state)).map(|it| it.holder.owner())
 }
 
 /// The clients in the store's queue, followed by the `reported` ones that are not in it.
