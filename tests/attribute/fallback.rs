@@ -11,7 +11,7 @@ use super::client_without_server;
 
 type Answer = Result<&'static str, LockError>;
 
-const LEASE: Duration = Duration::from_secs(60);
+const LEASE: Duration = Duration::from_mins(1);
 
 #[tokio::test]
 async fn missing_default_client_is_returned() {

@@ -96,7 +96,7 @@ async fn call_inside_a_job_that_gets_not_all_keys_leaves_the_job_its_minimum() {
 
         assert!(nested.unwrap().is_none());
         assert!(held(&client, "jobs:hourly").await, "{options:?}");
-        tokio::time::sleep(Duration::from_secs(30 * 60)).await;
+        tokio::time::sleep(Duration::from_mins(30)).await;
     }
 }
 

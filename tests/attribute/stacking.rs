@@ -229,7 +229,7 @@ async fn instrument_logs_a_refusal_only_from_below() {
         Ok(())
     }
     let store = MemoryStore::new();
-    store.insert_foreign("busy", "another holder", Some(Duration::from_secs(60)));
+    store.insert_foreign("busy", "another holder", Some(Duration::from_mins(1)));
     let client = LockClient::builder().memory_store(store).build().unwrap();
     let log = ThreadLog::listen();
     let is_logged =
@@ -246,7 +246,7 @@ async fn method_whose_value_is_not_send_is_cancelled_by_a_loss() {
     trait Slow {
         #[distributed_lock(key = "not-send", client = client)]
         async fn slow(&self, client: &LockClient) -> Result<Rc<()>, LockError> {
-            sleep(Duration::from_secs(60)).await;
+            sleep(Duration::from_mins(1)).await;
             Ok(().into())
         }
     }

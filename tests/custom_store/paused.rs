@@ -24,7 +24,7 @@ pub(crate) fn paused_with_seed<T>(seed: u64, test: impl Future<Output = T>) -> T
     let output = runtime.unwrap().block_on(async {
         let random = RefCell::new(Rng::with_seed(seed));
         set_world(Some(Rc::new(Paused { start: Instant::now(), random })));
-        timeout(Duration::from_secs(86_400), test).await.expect("the test ends")
+        timeout(Duration::from_hours(24), test).await.expect("the test ends")
     });
     set_world(None);
     output

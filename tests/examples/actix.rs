@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 
 use crate::instance::Instance;
 
-const SOON: Duration = Duration::from_secs(60);
+const SOON: Duration = Duration::from_mins(1);
 
 #[tokio::test]
 async fn instances_sell_each_item_once() {

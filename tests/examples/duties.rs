@@ -196,4 +196,4 @@ impl Drop for Process {
     }
 }
 
-const LONG: Duration = Duration::from_secs(60);
+const LONG: Duration = Duration::from_mins(1);

@@ -90,7 +90,7 @@ impl Service {
         let answer = fetch(self.instances[0].address, post(&format!("/reports/{id}")));
         let answer = tokio::spawn(async { Some(answer.await.ok()?.text().to_owned()) });
         let owner = || self.redis.run::<Option<String>>(&["GET", &format!("report:{id}")]);
-        eventually("it has the lock", Duration::from_secs(60), async || owner().is_some()).await;
+        eventually("it has the lock", Duration::from_mins(1), async || owner().is_some()).await;
         (answer, owner().unwrap())
     }
 

@@ -98,7 +98,7 @@ async fn instances_of_the_grpc_example_sell_each_item_once_though_one_is_killed(
     left.sort_unstable();
     assert_eq!(left, (60..100).collect::<Vec<_>>());
 
-    let mut doomed = start(Duration::from_secs(60));
+    let mut doomed = start(Duration::from_mins(1));
     let mut client = connect(&doomed).await;
     let asked = tokio::spawn(async move { client.deduct(message()).await });
     let is_held = async || store.owner_of("stock:lock:7").await.is_some();

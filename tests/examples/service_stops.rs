@@ -54,7 +54,7 @@ impl Service {
         let redis = RedisServer::shared();
         let folder = TempDir::new().unwrap();
         let stock = folder.path().join("stock.sqlite");
-        let instance = Instance::start(name, &redis, &stock, Duration::from_secs(3600));
+        let instance = Instance::start(name, &redis, &stock, Duration::from_hours(1));
         Self { instance, redis, _folder: folder }
     }
 
@@ -80,7 +80,7 @@ impl Service {
         let keys: Vec<_> = (first..first + 50).map(|sku| format!("stock:lock:{sku}")).collect();
         let mut redis = self.redis.connection().await;
         let mut held = async || -> usize { redis.exists(&keys).await.unwrap() };
-        let limit = Duration::from_secs(60);
+        let limit = Duration::from_mins(1);
         eventually("all handlers are at work", limit, async || held().await == keys.len()).await;
         kill_process(Pid::from_child(&self.instance.child), signal).unwrap();
         let has_ended = async || self.instance.child.try_wait().unwrap().is_some();

@@ -178,7 +178,7 @@ pub(crate) const ANSWERED: Duration = Duration::from_secs(1);
 pub(crate) const QUEUED: Duration = Duration::from_secs(2);
 
 /// A lease or wait that outlasts any test.
-pub(crate) const LONG: Duration = Duration::from_secs(60);
+pub(crate) const LONG: Duration = Duration::from_mins(1);
 
 /// The tolerance for durations on `store`: zero if time is paused, otherwise the delay that a busy
 /// machine may add.

@@ -179,4 +179,4 @@ impl Drop for Browser {
 }
 
 /// How long a browser may take on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(180);
+const PATIENCE: Duration = Duration::from_mins(3);

@@ -29,7 +29,7 @@ fn patient(builder: LockClientBuilder) -> LockClient {
 }
 
 /// Longer than anything takes on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(600);
+const PATIENCE: Duration = Duration::from_mins(10);
 
 fn page_of(locks: &LockClient) -> LocksPage {
     LocksPage::behind_authorisation(locks)

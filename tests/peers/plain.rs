@@ -14,7 +14,7 @@ use tokio::time::sleep;
 
 use super::program::{Program, java};
 
-const LONG: Duration = Duration::from_secs(60);
+const LONG: Duration = Duration::from_mins(1);
 
 fn key() -> LockKey {
     LockKey::literal("stock:7")

@@ -93,4 +93,4 @@ pub(crate) fn java(variable: &str) -> Command {
 }
 
 /// Longer than anything takes on a busy machine.
-const LONG: Duration = Duration::from_secs(60);
+const LONG: Duration = Duration::from_mins(1);

@@ -13,7 +13,7 @@ use super::fleet::{Fleet, WATCHDOG};
 /// 3.75 seconds, and Java's after the lease.
 const WOKEN: Duration = Duration::from_secs(2);
 
-const LONG: Duration = Duration::from_secs(60);
+const LONG: Duration = Duration::from_mins(1);
 
 fn key() -> LockKey {
     LockKey::literal("stock:7")

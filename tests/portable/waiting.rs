@@ -12,7 +12,7 @@ pub(crate) const SHORT_LEASE: Duration = Duration::from_secs(6);
 pub(crate) const BEYOND_SHORT_LEASE: Duration = Duration::from_secs(9);
 
 /// Longer than a test may take.
-pub(crate) const LONG: Duration = Duration::from_secs(300);
+pub(crate) const LONG: Duration = Duration::from_mins(5);
 
 /// Runs `test` on a runtime with two workers, and fails it if it hangs.
 pub(crate) fn run(test: impl Future<Output = ()>) {
@@ -36,4 +36,4 @@ pub(crate) async fn eventually(what: &str, mut condition: impl AsyncFnMut() -> b
     }
 }
 
-const TEST_LIMIT: Duration = Duration::from_secs(60);
+const TEST_LIMIT: Duration = Duration::from_mins(1);

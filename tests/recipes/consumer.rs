@@ -157,8 +157,7 @@ async fn max_hold_ends_a_batch_whose_work_hangs() {
         Ok(())
     };
 
-    let stop =
-        async { woken_within(Duration::from_secs(60), has_worked.notified()).await.unwrap() };
+    let stop = async { woken_within(Duration::from_mins(1), has_worked.notified()).await.unwrap() };
     locks.serve(stop, LONG, |closing| consume(&locks, redis, LONG, work, closing)).await.unwrap();
 
     assert_eq!(pending(&server), 1);
@@ -255,7 +254,7 @@ fn start(server: &RedisServer, role: &str) -> Process {
 /// Returns whether the process exited with success.
 fn stop(process: &mut Process, signal: Signal) -> bool {
     kill_process(Pid::from_raw(process.id().try_into().unwrap()).unwrap(), signal).unwrap();
-    process.wait(Duration::from_secs(60))
+    process.wait(Duration::from_mins(1))
 }
 
 /// As an earlier start of the consumer has done.

@@ -25,7 +25,7 @@ use crate::printed::service::{Error, with_layers};
 use crate::printed::{cache, cart, fenced, payment, redis_stock, stock};
 
 /// A lease, wait or timeout that outlasts any test.
-pub(crate) const LONG: Duration = Duration::from_secs(600);
+pub(crate) const LONG: Duration = Duration::from_mins(10);
 
 pub(crate) struct Instance {
     pub(crate) process: Process,
@@ -86,7 +86,7 @@ impl Instance {
 
 /// Like `eventually`, at a pace that suits dozens of trials which ask their servers at once.
 pub(crate) async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
-    eventually(what, Duration::from_secs(60), async || {
+    eventually(what, Duration::from_mins(1), async || {
         sleep(Duration::from_millis(25)).await;
         condition().await
     })

@@ -83,7 +83,7 @@ async fn assert_both_sides_meet(side: impl AsyncFn(&LockClient, &RedisServer, &M
 
     // The test attends too, so that it cannot pass if neither side does.
     let all = async { tokio::join!(join_all(sides), meeting.attend()) };
-    timeout(Duration::from_secs(60), all).await.expect("both sides work concurrently");
+    timeout(Duration::from_mins(1), all).await.expect("both sides work concurrently");
 }
 
 struct Meeting(Barrier);

@@ -135,4 +135,4 @@ async fn wait_in_crowd(url: &str) {
     join_all((0..100).map(|_| limited(&locks, 3).acquire())).await;
 }
 
-const LONG: Duration = Duration::from_secs(120);
+const LONG: Duration = Duration::from_mins(2);

@@ -170,4 +170,4 @@ fn cpu_seconds() -> f64 {
 
 const CONCURRENT: usize = 64;
 
-const LONG: Duration = Duration::from_secs(1_800);
+const LONG: Duration = Duration::from_mins(30);

@@ -78,7 +78,7 @@ async fn sentinel() {
     let setup = SentinelSetup::with(SentinelOptions {
         passwords: Some((PASSWORD.to_owned(), PASSWORD.to_owned())),
         // So that a busy machine starts no failover.
-        down_after: std::time::Duration::from_secs(60),
+        down_after: std::time::Duration::from_mins(1),
         ..SentinelOptions::default()
     });
     let mut sweep = Sweep::begin();

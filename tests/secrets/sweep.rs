@@ -128,7 +128,7 @@ impl Identity {
 }
 
 pub(crate) async fn assert_works(builder: LockClientBuilder) {
-    let locks = builder.wait(Duration::from_secs(60)).connect().await.unwrap();
+    let locks = builder.wait(Duration::from_mins(1)).connect().await.unwrap();
     locks.lock(new_key()).acquire().await.unwrap().release().await.unwrap();
 }
 

@@ -104,7 +104,7 @@ async fn locks_that_are_lost_together_are_logged_in_a_few_lines() {
     }
 
     for guard in &guards {
-        store.insert_foreign(guard.key(), "intruder", Some(Duration::from_secs(60)));
+        store.insert_foreign(guard.key(), "intruder", Some(Duration::from_mins(1)));
     }
     for guard in &guards {
         guard.lost().await;

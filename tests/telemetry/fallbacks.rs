@@ -159,7 +159,7 @@ async fn missing_permission_is_an_error_behind_a_fallback_and_both_layers() {
     drop(warnings());
     let server = RedisServer::start();
     server.run::<()>(&["ACL", "SETUSER", "default", "resetkeys"]);
-    let locks = patient(server.url()).wait(Duration::from_secs(60)).build().unwrap();
+    let locks = patient(server.url()).wait(Duration::from_mins(1)).build().unwrap();
 
     assert!(!locks.scope_default(mail("acme")).await.unwrap());
     let layer = LockCallsLayer::new(&locks, |id: &u8| lock_key!("call:<id>"), |_| Ok(false));

@@ -15,7 +15,7 @@ use tower::ServiceExt;
 
 use crate::log::{about, warnings};
 
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 const MOMENT: Duration = Duration::from_millis(10);
 
 const WAIT: &str = "a wait of zero";

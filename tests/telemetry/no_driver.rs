@@ -17,7 +17,7 @@ async fn calls_fail_with_the_cause_until_the_thread_can_start() {
     let server = RedisServer::start();
     let other = patient(server.url()).connect().await.unwrap();
     let guard = other.lock(lock_key!("detached")).acquire().await.unwrap();
-    let detached = guard.detach(Duration::from_secs(600)).await.unwrap();
+    let detached = guard.detach(Duration::from_mins(10)).await.unwrap();
     let locks = patient(server.url()).wait(Duration::from_secs(1)).build().unwrap();
     // This opens the caller's connection, and needs no thread.
     locks.inspect(lock_key!("free")).await.unwrap();

@@ -9,7 +9,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::log::{about, warnings};
 
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 
 fn stock(locks: &LockClient) -> LockRequest {
     let sku_id = 7;

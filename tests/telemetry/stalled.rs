@@ -273,7 +273,7 @@ impl Recorder for CountsLosses {
 }
 
 const LEASE: Duration = Duration::from_secs(10);
-const LONG: Duration = Duration::from_secs(60);
+const LONG: Duration = Duration::from_mins(1);
 
 /// More events than the library queues.
 const MORE_THAN_FITS: usize = 1500;

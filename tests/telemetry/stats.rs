@@ -16,7 +16,7 @@ async fn stats_say_what_is_so_now_and_what_was() {
         request(1).run(|_| sleep(Duration::from_secs(2))).await.unwrap();
     }
     let first = request(1).acquire().await.unwrap();
-    sleep(Duration::from_secs(60)).await;
+    sleep(Duration::from_mins(1)).await;
     let second = request(2).acquire().await.unwrap();
     assert!(request(2).try_acquire().await.unwrap().is_none());
     let waiter = tokio::spawn(request(1).wait(Duration::from_secs(100)).acquire());
@@ -34,7 +34,7 @@ async fn stats_say_what_is_so_now_and_what_was() {
     // The waiter gives up, `first` is lost, and `second` is released.
     waiter.abort();
     store.remove("stock:1");
-    woken_within(Duration::from_secs(60), first.lost()).await.unwrap();
+    woken_within(Duration::from_mins(1), first.lost()).await.unwrap();
     drop((first, second));
     locks.lock(LockKey::literal(String::from("made"))).run(|_| async {}).await.unwrap();
 

@@ -10,7 +10,7 @@ use metrics_exporter_prometheus::PrometheusBuilder;
 use testkit::eventually;
 use tokio::time::sleep;
 
-const HALF_AN_HOUR: Duration = Duration::from_secs(30 * 60);
+const HALF_AN_HOUR: Duration = Duration::from_mins(30);
 
 fn clients<const N: usize>() -> [LockClient; N] {
     let store = MemoryStore::new();

@@ -100,7 +100,7 @@ async fn span_of_a_lost_lock_is_an_error() {
     }
     let request = client().lock(lock_key!("lost")).max_hold(Duration::from_secs(10));
 
-    request.run(|_| sleep(Duration::from_secs(60))).await.unwrap_err();
+    request.run(|_| sleep(Duration::from_mins(1))).await.unwrap_err();
 
     let hold = only("distlock.hold", "distlock.key", "lost");
     assert_eq!(field(&hold, "error.type").as_deref(), Some("hold_limit"));
@@ -156,7 +156,7 @@ async fn hold_that_does_not_end_is_found_by_its_owner() {
     only("distlock.acquire", "distlock.owner", &owner);
     sleep(Duration::from_secs(9)).await;
     assert_eq!(found("distlock.overlong", "distlock.owner", &owner).len(), 0);
-    sleep(Duration::from_secs(3600)).await;
+    sleep(Duration::from_hours(1)).await;
 
     assert_eq!(found("distlock.hold", "distlock.owner", &owner).len(), 0);
     let sign = only("distlock.overlong", "distlock.owner", &owner);

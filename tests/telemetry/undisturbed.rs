@@ -237,4 +237,4 @@ impl<S: Subscriber> Layer<S> for EntersOnce {
 }
 
 const MOMENT: Duration = Duration::from_millis(10);
-const LONG: Duration = Duration::from_secs(60);
+const LONG: Duration = Duration::from_mins(1);

@@ -328,7 +328,7 @@ async fn node_of_a_cluster_is_an_error_only_in_the_url_of_one_server() {
     }
     drop(warnings());
     let cluster = testkit::Cluster::start();
-    let connect = |url| testkit::patient(url).wait(Duration::from_secs(60)).connect();
+    let connect = |url| testkit::patient(url).wait(Duration::from_mins(1)).connect();
     for node in cluster.primaries() {
         connect(format!("redis-cluster://{}", node.address())).await.unwrap();
     }

@@ -138,7 +138,7 @@ async fn client_reconnects_to_zookeeper_after_a_rotation() {
 /// Writes `file` as if that had happened an hour ago.
 fn write_long_ago(file: &Path, text: &str) {
     fs::write(file, text).unwrap();
-    let long_ago = SystemTime::now() - Duration::from_secs(3_600);
+    let long_ago = SystemTime::now() - Duration::from_hours(1);
     File::options().write(true).open(file).unwrap().set_modified(long_ago).unwrap();
 }
 

@@ -198,7 +198,7 @@ async fn standbys_wait_without_limit_and_keep_their_order() {
     third.follows("a").await;
     third.watch.changed().await;
 
-    let change = timeout(Duration::from_secs(3_600), third.watch.changed()).await;
+    let change = timeout(Duration::from_hours(1), third.watch.changed()).await;
     assert!(change.is_err(), "{change:?}");
     assert_eq!(first.watch.state(), LeaderState::Leading { term });
     a.shutdown(LONG).await.unwrap();
@@ -546,7 +546,7 @@ mod printed {
         let stop = async {
             let tick = runs.recv().await.unwrap();
             let wait = tick.duration_since(start).unwrap_or_default();
-            assert!(wait <= Duration::from_secs(25 * 3_600), "{wait:?}");
+            assert!(wait <= Duration::from_hours(25), "{wait:?}");
             locks.shutdown(super::LONG).await
         };
         tokio::try_join!(nightly(&locks, report), stop).unwrap();

@@ -64,7 +64,7 @@ async fn job_that_is_accepted_again_does_not_touch_keys_with_ids() {
     let (server, locks) = accepted_client().await;
     server.run::<()>(&["HSET", "users:1", "name", "ann"]);
     server.run::<()>(&["ACL", "SETUSER", "app", "-@all"]);
-    let (start, day, lateness) = (Instant::now(), Duration::from_secs(86_400), ms(3_000));
+    let (start, day, lateness) = (Instant::now(), Duration::from_hours(24), ms(3_000));
     let job = locks.job(LockKey::literal("users")).every(day).max_lateness(lateness);
     let job = job.__clock(move || UNIX_EPOCH + day + start.elapsed());
     let running = tokio::spawn(job.run(|_| async {}));
@@ -123,7 +123,7 @@ async fn standby_outlasts_a_wrong_password_and_a_missing_permission() {
 async fn hurry(running: JoinHandle<Result<(), LockError>>, start: Instant) -> (String, Duration) {
     // A jump can make a request time out, which is no refusal: the two minutes then begin anew.
     while !running.is_finished() {
-        assert!(start.elapsed() < Duration::from_secs(3_600), "it never ends");
+        assert!(start.elapsed() < Duration::from_hours(1), "it never ends");
         time::sleep(ms(400)).await;
         time::pause();
         time::advance(Duration::from_secs(30)).await;
@@ -148,7 +148,7 @@ async fn two_minutes_of_refusals_end_a_standby() {
 async fn two_minutes_of_refusals_end_a_job_long_before_its_next_tick() {
     let (server, locks) = accepted_client().await;
     server.run::<()>(&["ACL", "SETUSER", "app", "-@all"]);
-    let (start, day) = (Instant::now(), Duration::from_secs(86_400));
+    let (start, day) = (Instant::now(), Duration::from_hours(24));
     let job = locks.job(LockKey::literal("job")).every(day);
 
     let job = job.__clock(move || UNIX_EPOCH + day + start.elapsed());

@@ -133,9 +133,9 @@ const ADVISED: SetUp = SetUp {
 /// Long enough for the frequent job's work, but not for the nightly job's.
 const MAX_HOLD_OF_CLIENT: Duration = Duration::from_secs(15);
 
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 /// Shortened, because a job looks at the clock every second.
-const DAY: Duration = Duration::from_secs(600);
+const DAY: Duration = Duration::from_mins(10);
 
 /// Too late for the earlier ticks of both jobs.
 const START: Duration = Duration::from_secs(1_000);

@@ -13,7 +13,7 @@ fn ticks_do_not_depend_on_the_zone_files_of_the_machine() {
     if env::var_os(HAS_WRONG_FILES).is_none() {
         return repeat_with_wrong_files();
     }
-    let new_year = UNIX_EPOCH + Duration::from_secs(1_735_689_600);
+    let new_year = UNIX_EPOCH + Duration::from_hours(482136);
     let hour_of_noon = |zone| {
         let job = LockClient::in_memory().job(literal("job")).cron("0 12 * * *", zone).unwrap();
         let tick = job.ticks_after(new_year).unwrap().next().unwrap();

@@ -99,4 +99,4 @@ fn expect_free(scene: &Scene, key: &str) {
     });
 }
 
-const HOUR: Duration = Duration::from_secs(3_600);
+const HOUR: Duration = Duration::from_hours(1);

@@ -138,7 +138,7 @@ async fn key_that_cannot_be_is_refused_before_the_store_is_asked(store: Store) {
 
 async fn setting_that_cannot_work_is_refused_before_the_store_is_asked(store: Store) {
     let (key, client) = (unique_key("config"), store.client());
-    let year = Duration::from_secs(366 * 24 * 60 * 60);
+    let year = Duration::from_hours(8784);
     for (request, name) in [
         (client.on(&key).lease(Duration::ZERO), "lease"),
         (client.on(&key).lease(ms(99)), "lease"),

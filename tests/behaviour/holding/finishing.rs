@@ -293,5 +293,5 @@ async fn future_that_panicked_is_never_polled_again() {
     assert_eq!((shop.diary(), shop.is_held("stock")), (before, false));
 }
 
-const WORK: Duration = Duration::from_secs(60);
+const WORK: Duration = Duration::from_mins(1);
 const MOMENT: Duration = Duration::from_secs(1);

@@ -418,7 +418,7 @@ async fn quorum_refuses_to_change_an_owner() {
 
     let error = client.force_unlock(literal(&key)).await.unwrap_err();
     assert_eq!(error.kind(), LockErrorKind::Config);
-    let error = guard.detach(Duration::from_secs(60)).await.unwrap_err();
+    let error = guard.detach(Duration::from_mins(1)).await.unwrap_err();
     assert!(error.to_string().contains("quorum"), "{error}");
     freed(&store, &key).await;
 }

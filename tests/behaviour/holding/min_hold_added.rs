@@ -15,7 +15,7 @@ on_every_store! {
 }
 
 /// Outlasts the test.
-const HOUR: Duration = Duration::from_secs(3_600);
+const HOUR: Duration = Duration::from_hours(1);
 
 async fn nested_call_keeps_the_key_for_its_minimum(store: Store) {
     let (key, client) = (unique_key("nested"), store.client());

@@ -371,4 +371,4 @@ const ANSWERED: Duration = Duration::from_secs(1);
 /// A timeout for replies that may never come.
 const HASTY: Duration = Duration::from_millis(500);
 /// A wait or timeout that outlasts any test.
-const LONG: Duration = Duration::from_secs(60);
+const LONG: Duration = Duration::from_mins(1);

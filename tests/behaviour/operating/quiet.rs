@@ -8,7 +8,7 @@ use testkit::{Deployment, patient, unique_key};
 use crate::common::{LONG, LockText, calls_wait, literal};
 use crate::logged;
 
-const HOUR: Duration = Duration::from_secs(3_600);
+const HOUR: Duration = Duration::from_hours(1);
 
 macro_rules! tests {
     ($($name:ident)+) => {$(

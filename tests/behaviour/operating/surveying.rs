@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::common::{LONG, LockText, literal, ms};
 
-const HALF_AN_HOUR: Duration = Duration::from_secs(30 * 60);
+const HALF_AN_HOUR: Duration = Duration::from_mins(30);
 
 on_every_store! {
     lock_whose_work_is_done_is_resting: admin min_hold,

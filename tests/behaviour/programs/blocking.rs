@@ -54,7 +54,7 @@ fn threads_of_several_instances_exclude_each_other(store: &Store) {
                 let locks = locks.clone();
                 scope.spawn(move || {
                     for _ in 0..20 {
-                        let patient = waiting(Duration::from_secs(60));
+                        let patient = waiting(Duration::from_mins(1));
                         let body = |_| {
                             assert_eq!(inside.fetch_add(1, Ordering::SeqCst), 0);
                             thread::yield_now();
@@ -90,7 +90,7 @@ fn a_wait_ends_in_time(store: &Store) {
     guard.release().unwrap();
     // The lock may still be reserved for the caller that timed out, until its client has left the
     // queue.
-    let patient = waiting(Duration::from_secs(60));
+    let patient = waiting(Duration::from_mins(1));
     other.lock(key(&name)).options(patient).acquire().unwrap().release().unwrap();
 }
 
@@ -117,7 +117,7 @@ fn a_panic_releases(store: &Store) {
     });
 
     panicked.join().unwrap_err();
-    let patient = waiting(Duration::from_secs(60));
+    let patient = waiting(Duration::from_mins(1));
     let started = Instant::now();
     client(store).lock(key(&name)).options(patient).acquire().unwrap().release().unwrap();
     // Long before the lease of ten seconds ends.
@@ -135,7 +135,7 @@ fn panic_reaches_the_caller_only_after_the_release() {
     fn with_closure(locks: &LockClient, work: &dyn Fn()) -> Result<(), LockError> {
         locks.blocking().lock(key("panics")).run(|_| work())
     }
-    let (server, long) = (RedisServer::start(), Duration::from_secs(60));
+    let (server, long) = (RedisServer::start(), Duration::from_mins(1));
     for call in [with_attribute, with_closure] {
         let proxy = Proxy::start(server.address());
         let locks = patient(proxy.url()).wait(long).lease(long).build().unwrap();
@@ -270,7 +270,7 @@ fn try_lock_returns_an_outage_as_an_error_and_not_as_a_busy_lock() {
 fn blocking_extend_lengthens_the_lease() {
     let guard = client(&Store::redis()).lock(key(&unique_key("blocking"))).acquire().unwrap();
 
-    guard.blocking_extend(Duration::from_secs(3_600)).unwrap();
+    guard.blocking_extend(Duration::from_hours(1)).unwrap();
 
-    assert!(guard.remaining() > Duration::from_secs(3_000));
+    assert!(guard.remaining() > Duration::from_mins(50));
 }

@@ -50,7 +50,7 @@ fn child() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {
         let client = LockClient::connect(&url(Path::new(&folder))).await.unwrap();
-        let wait = Duration::from_secs(60);
+        let wait = Duration::from_mins(1);
         match orders.text("role").as_str() {
             "hold" => {
                 let lock = client.lock(key()).wait(wait).lease(Duration::from_millis(100));
@@ -222,7 +222,7 @@ async fn busy_process_does_not_keep_another_one_out() {
 #[tokio::test]
 async fn max_hold_is_there_to_the_end() {
     let folder = TempDir::new().unwrap();
-    let max_hold = Duration::from_secs(60 * 60);
+    let max_hold = Duration::from_hours(1);
     let guard = client(&folder).await.lock(key()).max_hold(max_hold).acquire().await.unwrap();
     let left = guard.remaining();
     assert!(left <= max_hold && left > max_hold - SOON, "{left:?}");

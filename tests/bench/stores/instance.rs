@@ -87,4 +87,4 @@ pub(crate) fn run(orders: &Orders) {
     });
 }
 
-const PATIENT: Duration = Duration::from_secs(60);
+const PATIENT: Duration = Duration::from_mins(1);

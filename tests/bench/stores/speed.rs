@@ -84,8 +84,7 @@ pub(crate) async fn lone_waiters(stores: &[Store]) -> Vec<Figure> {
         for number in 0..LONE_WAITERS {
             let key = LockKey::literal(format!("stock:lone:{number}"));
             let guard = holder.lock(&key).acquire().await.expect("it is free");
-            let call =
-                waiter.lock(&key).wait(Duration::from_secs(60)).run(async |_| Instant::now());
+            let call = waiter.lock(&key).wait(Duration::from_mins(1)).run(async |_| Instant::now());
             locks.push((guard, tokio::spawn(call)));
         }
         tokio::time::sleep(Duration::from_secs(1)).await;

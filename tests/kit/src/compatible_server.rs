@@ -126,4 +126,4 @@ fn installed(name: &str) -> PathBuf {
     Path::new(String::from_utf8_lossy(&output.stdout).trim()).to_owned()
 }
 
-const START_LIMIT: Duration = Duration::from_secs(60);
+const START_LIMIT: Duration = Duration::from_mins(1);

@@ -421,6 +421,6 @@ pub fn coded(bytes: impl AsRef<[u8]>) -> String {
     BASE64_STANDARD.encode(bytes)
 }
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const PATIENCE: Duration = Duration::from_mins(1);
 
 const SPECIAL: &AsciiSet = &CONTROLS.add(b'%').add(b'/');

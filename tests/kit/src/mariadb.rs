@@ -136,4 +136,4 @@ fn texts(row: Row) -> Vec<Option<String>> {
     row.unwrap().into_iter().map(mysql_async::from_value).collect()
 }
 
-const START_LIMIT: Duration = Duration::from_secs(60);
+const START_LIMIT: Duration = Duration::from_mins(1);

@@ -59,7 +59,7 @@ impl Nginx {
         let child = command.stdin(Stdio::null()).spawn();
         let child = child.expect("nginx is in the PATH: ./tests/run --all installs it");
         let mut nginx = Self { address, child, folder };
-        eventually("nginx listens", Duration::from_secs(60), async || {
+        eventually("nginx listens", Duration::from_mins(1), async || {
             let exit = nginx.child.try_wait().expect("it is our child");
             assert!(exit.is_none(), "nginx did not start: {}", nginx.errors());
             TcpStream::connect(address).await.is_ok()

@@ -317,7 +317,7 @@ pub fn try_query(
     })
 }
 
-const START_LIMIT: Duration = Duration::from_secs(60);
+const START_LIMIT: Duration = Duration::from_mins(1);
 
 const POOLER_PORT: u16 = 6432;
 const PGPOOL_PORT: u16 = 9999;

@@ -214,7 +214,7 @@ pub fn run(test: Pin<Box<dyn Future<Output = ()>>>, has_paused_time: bool) {
     };
     // A thread keeps the time, since a paused clock would jump to the limit.
     let ((_running, end), (is_late, late)) = (mpsc::channel::<()>(), oneshot::channel());
-    thread::spawn(move || is_late.send(end.recv_timeout(Duration::from_secs(300))));
+    thread::spawn(move || is_late.send(end.recv_timeout(Duration::from_mins(5))));
     runtime.enable_all().build().expect("a runtime").block_on(async {
         tokio::select! {
             biased;

@@ -456,7 +456,7 @@ fn now() -> u64 {
         + u64::try_from(time.tv_nsec).expect("positive") / 1_000
 }
 
-const LIMIT: Duration = Duration::from_secs(60);
+const LIMIT: Duration = Duration::from_mins(1);
 
 #[cfg(test)]
 mod tests {

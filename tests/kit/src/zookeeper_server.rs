@@ -149,7 +149,7 @@ impl ZookeeperServer {
     /// Waits until the server is ready. False on timeout, or if it exits because its port is taken.
     fn is_ready(&self) -> bool {
         let ours = format!("dataDir={}", self.directory.display());
-        let deadline = Instant::now() + Duration::from_secs(120);
+        let deadline = Instant::now() + Duration::from_mins(2);
         // Use a short timeout: a server may never answer a command that arrives during startup.
         let ask = |command| self.ask_within(Duration::from_secs(2), command);
         while Instant::now() < deadline {

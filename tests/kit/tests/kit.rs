@@ -176,7 +176,7 @@ async fn rules_skip_the_self_test_unless_it_is_included() {
         let gates = ["SET", "EVAL", "EVALSHA", "DEL"].map(|name| proxy.hold_next_request(name));
         gates.iter().for_each(Gate::open);
 
-        patient(proxy.url()).wait(Duration::from_secs(60)).connect().await.unwrap();
+        patient(proxy.url()).wait(Duration::from_mins(1)).connect().await.unwrap();
 
         assert_eq!(gates.map(|gate| gate.is_reached()), [is_included; 4]);
     }
@@ -423,11 +423,11 @@ async fn store_shows_who_holds_a_lock_until_it_is_removed(store: Store) {
 async fn store_shows_what_was_put_there(store: Store) {
     let key = unique_key("kit");
 
-    store.put_foreign(&key, "someone", Some(Duration::from_secs(60))).await;
+    store.put_foreign(&key, "someone", Some(Duration::from_mins(1))).await;
 
     assert_eq!(store.owner_of(&key).await.as_deref(), Some("someone"));
     let remaining = store.remaining(&key).await.unwrap();
-    assert!(remaining > Duration::from_secs(50) && remaining <= Duration::from_secs(60));
+    assert!(remaining > Duration::from_secs(50) && remaining <= Duration::from_mins(1));
 }
 
 async fn store_forgets_what_was_removed(store: Store) {

@@ -62,7 +62,7 @@ async fn interrupted_command_gets_its_reply() {
         kill -s CONT $0";
     let server = RedisServer::shared();
     let popping = thread::spawn(|| RedisServer::shared().run::<Vec<String>>(&["BLPOP", "a", "0"]));
-    testkit::eventually("the command waits", Duration::from_secs(60), async || {
+    testkit::eventually("the command waits", Duration::from_mins(1), async || {
         server.run::<String>(&["INFO", "clients"]).contains("blocked_clients:1")
     })
     .await;
@@ -89,7 +89,7 @@ async fn driver_that_owes_a_release_ends_with_its_test() {
         let mut names = threads.filter_map(|it| fs::read_to_string(it.path().join("comm")).ok());
         names.any(|name| name.starts_with("distlock-driver"))
     };
-    let limit = Duration::from_secs(60);
+    let limit = Duration::from_mins(1);
     let test = async move || {
         let server = RedisServer::start();
         let locks = testkit::patient(server.url()).lease(10 * limit).wait(limit).build().unwrap();

@@ -73,6 +73,6 @@ impl Instance {
 }
 
 /// Longer than anything takes on a busy machine.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const PATIENCE: Duration = Duration::from_mins(1);
 
 const IS_SERVER: &str = "DISTLOCK_TEST_IS_GRPC_SERVER";

@@ -25,7 +25,7 @@ impl Plan {
         let mut plan = Self {
             store: &Profile::ALL[0],
             seed: fastrand::u64(..1_000_000),
-            time: Duration::from_secs(60),
+            time: Duration::from_mins(1),
             processes: 4,
             tasks: 6,
             keys: 4,

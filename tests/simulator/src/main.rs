@@ -127,7 +127,7 @@ impl Arguments {
             scenario: Scenario::Mix,
             from,
             seeds: u64::MAX,
-            time: Duration::from_secs(60),
+            time: Duration::from_mins(1),
             shows_trace: false,
             check: Check::Safety,
         };

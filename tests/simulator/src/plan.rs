@@ -306,8 +306,8 @@ const RESPONSE_TIMEOUT: Duration = ms(1_000);
 /// The longest pause before a failed request is repeated, however long the lease is.
 const LONGEST_BACKOFF: Duration = ms(1_500);
 
-const TEN_MINUTES: Duration = Duration::from_secs(600);
-const HOUR: Duration = Duration::from_secs(3_600);
+const TEN_MINUTES: Duration = Duration::from_mins(10);
+const HOUR: Duration = Duration::from_hours(1);
 
 pub(crate) const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)

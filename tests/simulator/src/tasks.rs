@@ -220,4 +220,4 @@ impl Wake for ThreadWaker {
 
 const MOST_STEPS: u64 = 500_000;
 
-const IDLE_STEP: Duration = Duration::from_secs(3_600);
+const IDLE_STEP: Duration = Duration::from_hours(1);

@@ -160,4 +160,4 @@ async fn attribute(locks: LockClient) -> Result<(), LockError> {
     pending().await
 }
 
-const LONG: Duration = Duration::from_secs(60);
+const LONG: Duration = Duration::from_mins(1);

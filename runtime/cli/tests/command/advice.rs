@@ -149,4 +149,4 @@ fn unknown_scheme_lists_unix_sockets() {
     assert!(error("socket://host", "ls").contains("unix:///"));
 }
 
-const LONG: Duration = Duration::from_secs(60);
+const LONG: Duration = Duration::from_mins(1);

@@ -15,7 +15,7 @@ use tokio::runtime::Runtime;
 use crate::kit::{Place, Running, code, output, text, until};
 use crate::terminal::Terminal;
 
-const HALF_AN_HOUR: Duration = Duration::from_secs(1800);
+const HALF_AN_HOUR: Duration = Duration::from_mins(30);
 const DOWN: &str = "\x1b[B";
 
 /// A service in this process, whose callers run on a thread of their own.

@@ -202,4 +202,4 @@ pub(crate) fn until(what: &str, condition: impl FnMut() -> bool) {
 pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_distlock");
 
 /// Far longer than the busiest machine takes.
-const LIMIT: Duration = Duration::from_secs(60);
+const LIMIT: Duration = Duration::from_mins(1);

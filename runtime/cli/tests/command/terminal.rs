@@ -82,7 +82,7 @@ impl Drop for Terminal {
     }
 }
 
-const LIMIT: Duration = Duration::from_secs(60);
+const LIMIT: Duration = Duration::from_mins(1);
 const CTRL_C: &str = "\x03";
 const CTRL_Z: &str = "\x1a";
 

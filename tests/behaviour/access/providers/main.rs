@@ -7,7 +7,7 @@ use rustls::{ClientConfig, RootCertStore};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), LockError> {
-    let (url, long) = (std::env::args().nth(1).unwrap(), Duration::from_secs(60));
+    let (url, long) = (std::env::args().nth(1).unwrap(), Duration::from_mins(1));
     let client = || LockClient::builder().url(&url).connect_timeout(long).response_timeout(long);
     #[cfg(feature = "installed")]
     {

@@ -30,10 +30,10 @@ async fn row_that_somebody_keeps_locked_is_no_error_of_a_call_that_waits() {
     let row = format!("SELECT * FROM distlock_locks WHERE name = '{blocked}' FOR UPDATE");
     somebody.query_drop(row).await.unwrap();
 
-    let waiting = tokio::spawn(lock(&blocked).wait(Duration::from_secs(60)).acquire());
+    let waiting = tokio::spawn(lock(&blocked).wait(Duration::from_mins(1)).acquire());
     // Longer than the database waits for the row, and than the client waits for the database.
     tokio::time::sleep(Duration::from_millis(2_500)).await;
-    let elsewhere = lock(&other).wait(Duration::from_secs(60)).acquire().await;
+    let elsewhere = lock(&other).wait(Duration::from_mins(1)).acquire().await;
     elsewhere.unwrap().release().await.unwrap();
     assert!(!waiting.is_finished());
 

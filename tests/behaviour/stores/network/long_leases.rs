@@ -8,7 +8,7 @@ use tokio::time::sleep;
 use super::Scene;
 use crate::common::{LONG, LockText, SLACK, SOON, literal, ms};
 
-const HOUR: Duration = Duration::from_secs(3_600);
+const HOUR: Duration = Duration::from_hours(1);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn holder_notices_a_forced_unlock_soon_after_an_outage() {

@@ -36,7 +36,7 @@ mod limits;
 mod opening;
 mod separation;
 
-const HOUR: Duration = Duration::from_secs(3_600);
+const HOUR: Duration = Duration::from_hours(1);
 
 /// The fewest servers that a scheme needs.
 struct Setup {

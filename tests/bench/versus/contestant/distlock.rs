@@ -73,4 +73,4 @@ impl Distlock {
     }
 }
 
-const FOREVER: Duration = Duration::from_secs(3600);
+const FOREVER: Duration = Duration::from_hours(1);

@@ -184,4 +184,4 @@ impl Zipf {
 
 /// distlock's default for `wait`.
 const DEFAULT_WAIT: Duration = Duration::from_secs(3);
-const UNLIMITED_WAIT: Duration = Duration::from_secs(3600);
+const UNLIMITED_WAIT: Duration = Duration::from_hours(1);

@@ -31,7 +31,7 @@ impl Store {
 static OBSERVER: LazyLock<(Client, Runtime)> = LazyLock::new(|| {
     let home = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     // All tests need this session, so it must outlast any stall.
-    let connector = Client::connector().with_session_timeout(Duration::from_secs(300));
+    let connector = Client::connector().with_session_timeout(Duration::from_mins(5));
     (home.block_on(connector.connect(&ZookeeperServer::shared().address())).unwrap(), home)
 });
 

@@ -168,6 +168,6 @@ const SHORT_LEASE: Duration = Duration::from_secs(2);
 
 const SETTLES_MS: u64 = 2_000;
 
-const CALL_LEASE: Duration = Duration::from_secs(60);
+const CALL_LEASE: Duration = Duration::from_mins(1);
 
-const HOUR: Duration = Duration::from_secs(3_600);
+const HOUR: Duration = Duration::from_hours(1);

@@ -61,7 +61,7 @@ impl Instance {
     pub(super) async fn connect(kind: Kind, Server { url, proxies, .. }: &Server) -> Self {
         match kind {
             Kind::Distlock => {
-                let builder = LockClient::builder().url(url).wait(Duration::from_secs(600));
+                let builder = LockClient::builder().url(url).wait(Duration::from_mins(10));
                 Self::Distlock(builder.connect().await.expect("the store runs"))
             }
             Kind::Rslock => {
@@ -76,7 +76,7 @@ impl Instance {
             Kind::AdvisoryLock => Self::SessionLock(Pool::postgres(url).await),
             Kind::CustomStore => {
                 let url = url.clone();
-                let builder = LockClient::builder().wait(Duration::from_secs(600));
+                let builder = LockClient::builder().wait(Duration::from_mins(10));
                 let builder = builder.store(async move || PostgresStore::open(&url).await);
                 Self::Distlock(builder.connect().await.expect("the store runs"))
             }

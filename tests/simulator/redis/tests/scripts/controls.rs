@@ -83,4 +83,4 @@ fn script_cannot_hide_an_unknown_command() {
     Server::new().execute(&["EVAL", "pcall(redis.pcall, 'LPUSH', 'a', 'b')", "0"], NOW);
 }
 
-const NOW: Duration = Duration::from_secs(1_800_000_000);
+const NOW: Duration = Duration::from_hours(500000);

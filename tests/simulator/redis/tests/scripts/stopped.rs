@@ -59,7 +59,7 @@ fn full_server_renews_releases_and_transfers_as_ever() {
 fn walk(mut visit: impl FnMut(&Server, &Call, Duration) -> Vec<Server>) {
     for seed in 0..12 {
         let (mut workload, mut server) = (Workload::new(seed), Server::new());
-        let mut now = Duration::from_secs(1_800_000_000);
+        let mut now = Duration::from_hours(500000);
         for _ in 0..200 {
             let call = workload.call();
             let others = visit(&server, &call, now);
