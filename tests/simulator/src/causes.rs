@@ -73,8 +73,10 @@ fn has_backend_cause(error: &LockError, process: usize, begun_at: Duration) -> b
         // A holder that has not noticed its loss may hand its lock over to a call that began later.
         let was_handed_over = text.contains("gone before")
             && error.key().is_some_and(|key| judge.has_ended_taken_hold(process, key, begun_at));
+        // A grant stays on offer for one claim, so a call can get one that was taken before the call began.
+        let offered_for = if text.contains("gone before") { sim.plan.claim } else { ms(0) };
         return faults.has_fault()
-            || judge.was_taken_since(error.key(), begun_at)
+            || judge.was_taken_since(error.key(), begun_at.saturating_sub(offered_for))
             || was_handed_over;
     }
     let recently = sim.faults.before(&sim.plan, process, sim.now());
