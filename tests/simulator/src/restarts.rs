@@ -74,9 +74,10 @@ impl Restarts {
         if words == ["INFO"] {
             // A client that has seen a second of failures cannot tell a young server from a restarted one.
             // It stays new until it locks, since the reply to its first `INFO` may be lost.
-            self.introduced.borrow_mut().insert(process);
+            // After two handshakes were cut, it locks as behind a proxy, without asking for an identity.
+            let is_first = self.introduced.borrow_mut().insert(process);
             let failed_for = self.failing.borrow().get(&process).map(|it| it.end - it.start);
-            let is_new = !self.connected.borrow().contains(&process)
+            let is_new = (is_first || !self.connected.borrow().contains(&process))
                 && failed_for >= Some(sim.plan.on_client_clock(SEEN_OUTAGE));
             // A client that has been idle since the outage has no reason to pause.
             let lately = sim.now().saturating_sub(IDLE_AFTER)..=sim.now();
