@@ -8,6 +8,5 @@ mod oversales;
 mod programs;
 mod promise;
 mod shop;
-mod shops;
 mod streams;
 mod workers;

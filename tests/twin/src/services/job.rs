@@ -1,0 +1,65 @@
+//! A scheduled job on each instance.
+
+use std::time::UNIX_EPOCH;
+
+use distlock::LockKey;
+use distlock::jobs::{Job, Tick};
+use tokio::time::sleep_until;
+
+use crate::figures::add;
+use crate::instance::Instance;
+use crate::program::Program;
+use crate::time::{EPOCH, at, now, wall};
+use crate::work::{database, write};
+
+/// The job goes on in its task, until the instance shuts down.
+pub(super) async fn serve(it: Instance) {
+    let Instance { program, number, .. } = it;
+    let job = it.locks.job(LockKey::literal("jobs:report")).__clock(wall);
+    let work = move |tick| report(program, number, tick);
+    if program.is("at") || program.is("once") {
+        return start_single_ticks(&job, program, number);
+    }
+    let job = job.every(program.period);
+    #[cfg(feature = "since-0-4")]
+    if program.is("until-done") {
+        return job.until_done(program.period).spawn(work);
+    } else if program.is("spawn") {
+        return job.spawn(work);
+    }
+    tokio::spawn(job.run(work));
+}
+
+fn start_single_ticks(job: &Job, program: Program, instance: u64) {
+    let work = move |tick| report(program, instance, tick);
+    let ticks = (1..8).map(|count| program.period * count);
+    for due in ticks.filter(|due| *due + program.period > now()) {
+        let job = job.clone().at(UNIX_EPOCH + EPOCH + due);
+        if program.is("at") {
+            tokio::spawn(job.run(work));
+        } else {
+            tokio::spawn(async move {
+                sleep_until(at(due)).await;
+                job.run_once(work).await
+            });
+        }
+    }
+}
+
+async fn report(program: Program, instance: u64, tick: Tick) -> Result<(), &'static str> {
+    // The tick of the very start is left out: whether a new job runs it is no part of these scenarios.
+    let due = tick.instant().duration_since(UNIX_EPOCH + EPOCH).unwrap_or_default();
+    if due.is_zero() {
+        return Ok(());
+    }
+    let is_first = database(|it| it.begun_ticks.insert(due));
+    let is_finished = database(|it| it.finished_ticks.contains(&due));
+    add("doubled", is_finished || !is_first && !program.is("until-done"));
+    write(0, at(due), if program.is("slow") { program.period * 6 / 5 } else { program.work }).await;
+    let is_bad_tick = is_first && due.as_secs() / program.period.as_secs() % 3 == 1;
+    if program.is("failing") && is_bad_tick || program.is("one-fails") && instance == 1 {
+        return Err("the work has failed");
+    }
+    add("served", database(|it| it.finished_ticks.insert(due)));
+    Ok(())
+}

@@ -1,0 +1,87 @@
+//! The services that are played, each written as a user would write it.
+
+mod hand_over;
+mod job;
+mod leader;
+mod min_hold;
+mod nested;
+mod readers;
+mod route;
+mod shop;
+mod worker;
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+
+use crate::instance::Instance;
+
+pub(crate) struct Service {
+    pub(crate) name: &'static str,
+    pub(crate) serve: Serve,
+    /// The ways in which the service is written, with spaces between them.
+    ways: &'static str,
+}
+
+/// Runs the service on one instance, until its load ends or the instance closes.
+pub(crate) type Serve = fn(Instance) -> BoxFuture<'static, ()>;
+
+impl Service {
+    /// The ways that this build of the library can play.
+    pub(crate) fn ways(&self) -> impl Iterator<Item = &'static str> {
+        let is_new = |way: &str| way.split('+').any(|word| SINCE_0_4.contains(&word));
+        self.ways.split_whitespace().filter(move |way| cfg!(feature = "since-0-4") || !is_new(way))
+    }
+}
+
+pub(crate) const SERVICES: &[Service] = &[
+    Service {
+        name: "shop",
+        serve: |it| shop::serve(it).boxed(),
+        ways: "plain try hang-up timeout finish retry mixed guard plain+own-store hang-up+own-store",
+    },
+    Service {
+        name: "worker",
+        serve: |it| worker::serve(it).boxed(),
+        ways: "one-key tight lock-all second-key",
+    },
+    Service { name: "nested", serve: |it| nested::serve(it).boxed(), ways: "same other semaphore" },
+    Service {
+        name: "signal",
+        serve: |it| nested::serve(it).boxed(),
+        ways: "same other semaphore same+max-hold semaphore+max-hold",
+    },
+    Service {
+        name: "readers",
+        serve: |it| readers::serve(it).boxed(),
+        ways: "only arriving looping semaphore",
+    },
+    Service {
+        name: "min-hold",
+        serve: |it| min_hold::serve(it).boxed(),
+        ways: "skip rate backlog hang-up hang-up+own-store",
+    },
+    Service {
+        name: "job",
+        serve: |it| job::serve(it).boxed(),
+        ways: "every slow failing at once spawn every+own-store \
+               until-done until-done+failing until-done+one-fails until-done+own-store",
+    },
+    Service {
+        name: "leader",
+        serve: |it| leader::serve(it).boxed(),
+        ways: "steady failing locking deaf spawn steady+own-store",
+    },
+    Service { name: "hand-over", serve: |it| hand_over::serve(it).boxed(), ways: "plain put-back" },
+    Service {
+        name: "get",
+        serve: |it| route::serve(it).boxed(),
+        ways: "plain leave long-poll stream stream+leave",
+    },
+    Service {
+        name: "post",
+        serve: |it| route::serve(it).boxed(),
+        ways: "plain leave finish+leave large stall expect buffered",
+    },
+];
+
+const SINCE_0_4: [&str; 3] = ["own-store", "spawn", "until-done"];
