@@ -31,7 +31,9 @@ pub(crate) struct Turn {
     /// The turn that a nested call enters.
     outer: Option<Link>,
     /// A nested call keeps the lock of the outermost one.
-    _first: Option<Rc<Self>>,
+    pub(crate) first: Option<Rc<Self>>,
+    /// For an outermost call that has begun: when `max_hold` ends its hold, with the margin for drift.
+    pub(crate) max_hold_ends: Cell<Option<Duration>>,
     /// The owners that it may run under, once it has begun. A body is told only that of its first key.
     pub(crate) owners: RefCell<Vec<Arc<str>>>,
     /// Whether the store has lost its lock, which lets others in.
@@ -89,7 +91,8 @@ impl Turn {
             key,
             made_at: sim().now(),
             limit: outer.as_ref().map_or(limit, |outer| outer.limit),
-            _first: outer.as_ref().and_then(|outer| outer.first.upgrade()),
+            first: outer.as_ref().and_then(|outer| outer.first.upgrade()),
+            max_hold_ends: Cell::new(None),
             outer,
             owners: RefCell::default(),
             is_ousted: Cell::new(false),

@@ -89,10 +89,13 @@ pub(crate) async fn serve_ticks(process: usize, ticks: Rc<Ticks>) {
         sim.judge.borrow_mut().bodies += 1;
         let is_first = ticks.begun.borrow_mut().insert(at);
         let may_repeat = if sim.plan.is_until_done {
-            // A fault or the end of a shutdown can come between a success and its mark.
+            // A fault or the end of a shutdown can come between a success and its mark, and a restart loses
+            // that mark. A fault of any other process is no excuse.
             let finisher = ticks.finished.borrow().get(&at).copied();
             let is_leaving = |finisher| ticks.drains.borrow().contains_key(&finisher);
-            finisher.is_none_or(is_leaving) || !sim.faults.is_calm()
+            let has_failed = |it| sim.faults.during(&sim.plan, it, at..=sim.now()).has_fault();
+            finisher.is_none_or(|it| is_leaving(it) || has_failed(it))
+                || sim.restarts.has_struck_since(at)
         } else {
             // A restart loses the tick's claim.
             is_first || sim.restarts.has_struck_since(at)

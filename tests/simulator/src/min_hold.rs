@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::critical_sections::Turn;
 use crate::judge::Rule;
+use crate::plan::ms;
 use crate::world::sim;
 
 /// Earlier calls count against the `limit` of `key` until their `min_hold` has passed. The store cannot show
@@ -31,4 +32,13 @@ pub(crate) fn expect_stored(turn: &Turn, until: Duration) {
     sim.require(ends >= Some(until), Rule::MinHold, || {
         format!("a crash would free {key} at {ends:?}, and min_hold lasts until {until:?}")
     });
+}
+
+/// Whether `turn` is that of a nested call which begins within one round trip of its hold's `max_hold`. The
+/// rustdoc of `min_hold` says that the `min_hold` of such a call can be lost.
+pub(crate) fn is_too_late(turn: &Turn) -> bool {
+    let sim = sim();
+    let ends = turn.first.as_ref().and_then(|first| first.max_hold_ends.get());
+    // The rest of the margin for drift, and rounding.
+    ends.is_some_and(|ends| ends <= sim.now() + sim.plan.latency * 2 + ms(3))
 }

@@ -9,9 +9,17 @@ pub(crate) struct Sales(Vec<Sale>);
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Sale {
     pub(crate) length: Duration,
-    /// Whether it has started further locked code. That may have been cut off, so that the sale does not
-    /// count. It may also have kept the lock, so that the sale counts later, and as longer.
-    pub(crate) has_nested: bool,
+    pub(crate) end: End,
+}
+
+/// How a sale has left its lock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum End {
+    Completed,
+    /// A function inside it was cut off. If that function had the sale's key, the sale has not completed.
+    PartlyCut,
+    /// A task or a guard has kept its lock. It counts when they end, unless they are cut off.
+    Outlived,
 }
 
 impl Sales {
@@ -21,22 +29,19 @@ impl Sales {
 
     /// The median of the last 15 sales. If some may not count, it is the shortest that the median can be.
     pub(crate) fn median(&self) -> Duration {
-        let lengths = |has_nested| {
-            let sales = self.0.iter().rev().filter(move |it| it.has_nested == has_nested);
-            Vec::from_iter(sales.map(|it| it.length))
-        };
-        let (mut counted, mut doubtful) = (lengths(false), lengths(true));
-        if self.0.len() > LAST && !doubtful.is_empty() {
-            // It is unknown which ones are the last.
-            let shortest = counted.first().and_then(|_| self.0.iter().map(|it| it.length).min());
-            return shortest.unwrap_or_default();
+        let (mut completed, mut doubtful) = (Vec::new(), Vec::new());
+        for sale in self.0.iter().rev() {
+            match sale.end {
+                End::Completed => completed.push(sale.length),
+                End::PartlyCut if completed.len() >= LAST => {}
+                End::PartlyCut | End::Outlived => doubtful.push(sale.length),
+            }
         }
-        counted.truncate(LAST);
         doubtful.sort();
-        let medians = (0..=doubtful.len()).map(|count| {
-            let mut all = [&counted[..], &doubtful[..count]].concat();
-            all.sort();
-            all.get(all.len().saturating_sub(1) / 2).copied().unwrap_or_default()
+        let medians = (0..=doubtful.len().min(LAST)).map(|count| {
+            let mut last = Vec::from_iter(doubtful[..count].iter().chain(&completed).take(LAST));
+            last.sort();
+            last.get(last.len().saturating_sub(1) / 2).map_or(Duration::ZERO, |it| **it)
         });
         medians.min().unwrap_or_default()
     }

@@ -92,6 +92,7 @@ impl Drop for Statement<'_> {
             key.kept_until = key.kept_until.max(now + sim.plan.on_store_clock(fixed + random));
             key.nested_wait_until = now + sim.plan.on_store_clock(LONGEST_GUESS) + ms(1);
             key.has_cut[self.process] = true;
+            key.cuts += 1;
         }
         drop(judge);
         landings.iter().for_each(|(turn, landing)| turn.see_statement(self.process, *landing));
