@@ -44,8 +44,7 @@ fn change<'a>(figure: &'a str, old: &'a Programs, new: &'a Programs) -> Option<C
         let is = new.get(program).and_then(|runs| Spread::of(figure, runs));
         let (Some(was), Some(is)) = (Spread::of(figure, runs), is) else { continue };
         let noise = (was.worst - was.best).max(is.worst - is.best).max(was.worst.abs() / 10.0);
-        // Times are rounded to milliseconds.
-        let noise = noise.max(if is_time(figure) { 1.0 } else { 0.0 });
+        let noise = noise.max(least_noise(figure));
         better += usize::from(was.best - is.worst > noise);
         if is.best - was.worst > noise {
             worse.push(Example { program, was: was.worst.abs(), is: is.best.abs() });
@@ -59,6 +58,18 @@ fn change<'a>(figure: &'a str, old: &'a Programs, new: &'a Programs) -> Option<C
         better,
         example,
     })
+}
+
+fn least_noise(figure: &str) -> f64 {
+    if is_time(figure) {
+        // Times are rounded to milliseconds.
+        1.0
+    } else if figure.ends_with("requests") {
+        // Luck decides whether an instance opens its second connection, and then sends heartbeats on it.
+        10.0
+    } else {
+        0.0
+    }
 }
 
 impl Spread {

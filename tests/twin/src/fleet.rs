@@ -12,7 +12,7 @@ use crate::figures::{self, Figures, add, add_time};
 use crate::instance::Instance;
 use crate::program::Program;
 use crate::services::Serve;
-use crate::time::{self, at, now, seconds};
+use crate::time::{self, at, seconds};
 use crate::{work, world};
 
 /// `chance` draws the library's random numbers and the network's jitter, but not the load.
@@ -28,14 +28,10 @@ pub(crate) fn play(program: Program, serve: Serve, chance: u64) -> Figures {
         tokio::join!(join_all(fleet), make_trouble(program));
         let sent = world::requests();
         // Long enough for every lease and every margin for clocks to end.
-        let end = now() + seconds(900);
-        // A build that floods its store would take long to play, and is flagged for less.
-        while now() < end && world::requests() - sent < 1_000 {
-            sleep(seconds(10)).await;
-        }
+        sleep(seconds(900)).await;
         add("requests", sent);
         add("late_requests", world::requests() - sent);
-        add("keys", world::keys_at(end));
+        add("keys", world::keys());
         add("tasks", Handle::current().metrics().num_alive_tasks());
         figures::take()
     });
@@ -69,9 +65,10 @@ async fn host(program: Program, serve: Serve, number: u64) {
 async fn make_trouble(program: Program) {
     let anytime = program.length().mul_f64(0.2 + 0.6 * Rng::with_seed(!program.seed).f64());
     // A job is most vulnerable at a tick.
-    sleep(if program.service == "job" { program.period - program.one_way } else { anytime }).await;
+    sleep(if program.service == "job" { program.first_tick() - program.one_way } else { anytime })
+        .await;
     match program.trouble {
-        "refusal" => world::refuse_writes(seconds(45)),
+        "refusal" => world::refuse_writes(program.refusal()),
         "outage" => world::begin_outage(),
         "loss" => world::lose_data(),
         _ => {}

@@ -43,15 +43,17 @@ impl Program {
     ) -> Self {
         let hash = |sum: u64, byte| sum.wrapping_mul(31).wrapping_add(u64::from(byte));
         let mut rng = Rng::with_seed([service, way, trouble].concat().bytes().fold(number, hash));
+        // Any three seeds in a row have each distance and each period, and nine have each pair of them.
+        let one_way = [1, 10, 90][number as usize % 3];
+        let period = [900, 60, 1][(number + number / 3) as usize % 3];
         Self {
             service,
             way,
             trouble,
             number,
             seed: rng.u64(..),
-            // Any three seeds in a row have each distance and each period, and nine have each pair of them.
-            one_way: ms([1, 10, 90][number as usize % 3]),
-            period: seconds([900, 60, 1][(number + number / 3) as usize % 3]),
+            one_way: ms(one_way),
+            period: seconds(if way == "daily" { 86_400 } else { period }),
             instances: rng.u64(1..=3),
             keys: pick(&mut rng, [1, 1, 3]),
             work: ms(pick(&mut rng, [20, 100, 500, 2_000])),
@@ -75,11 +77,24 @@ impl Program {
         (self.work + self.one_way * 4) * self.gap / self.keys
     }
 
+    /// When a job's first tick comes. Playing the day before a daily tick would only take time.
+    pub(crate) fn first_tick(&self) -> Duration {
+        if self.is("daily") { seconds(60) } else { self.period }
+    }
+
+    /// For how long the store refuses writes. Each retry of a job can leave a request to repeat, which makes a
+    /// long refusal slow to play.
+    pub(crate) fn refusal(&self) -> Duration {
+        seconds(if self.service == "job" { 5 } else { 45 })
+    }
+
     /// How long the load lasts.
     pub(crate) fn length(&self) -> Duration {
         match self.service {
+            "job" if self.is("daily") => seconds(180),
             "job" => (self.period * 8).min(seconds(1_800)),
             "leader" => seconds(60),
+            "signal" if self.is("looping") => seconds(60),
             "worker" if self.is("tight") => seconds(120),
             _ => self.pace() * 40,
         }

@@ -33,7 +33,7 @@ pub(crate) const fn seconds(seconds: u64) -> Duration {
 }
 
 /// The wall clock at the start of a run. It is a multiple of every job's period.
-pub(crate) const EPOCH: Duration = seconds(1_800_000_000);
+pub(crate) const EPOCH: Duration = Duration::from_hours(24 * 20_000);
 
 /// The patience of a caller who does not leave.
 pub(crate) const PATIENT: Duration = seconds(600);

@@ -13,9 +13,10 @@ use crate::time::{EPOCH, at, now, wall};
 use crate::work::{database, write};
 
 /// The job goes on in its task, until the instance shuts down.
-pub(super) async fn serve(it: Instance) {
-    let Instance { program, number, .. } = it;
-    let job = it.locks.job(LockKey::literal("jobs:report")).__clock(wall);
+pub(super) fn start(it: &Instance) {
+    let Instance { program, number, .. } = *it;
+    let job = it.locks.job(LockKey::literal("jobs:report"));
+    let job = job.__clock(move || wall() + program.period - program.first_tick());
     let work = move |tick| report(program, number, tick);
     if program.is("at") || program.is("once") {
         return start_single_ticks(&job, program, number);
@@ -48,7 +49,8 @@ fn start_single_ticks(job: &Job, program: Program, instance: u64) {
 
 async fn report(program: Program, instance: u64, tick: Tick) -> Result<(), &'static str> {
     // The tick of the very start is left out: whether a new job runs it is no part of these scenarios.
-    let due = tick.instant().duration_since(UNIX_EPOCH + EPOCH).unwrap_or_default();
+    let start = UNIX_EPOCH + EPOCH + program.period - program.first_tick();
+    let due = tick.instant().duration_since(start).unwrap_or_default();
     if due.is_zero() {
         return Ok(());
     }

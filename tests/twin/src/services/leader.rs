@@ -12,7 +12,7 @@ use crate::time::ms;
 use crate::work::write;
 
 /// The leader goes on in its task, until the instance shuts down.
-pub(super) async fn serve(it: Instance) {
+pub(super) fn start(it: Instance) {
     let (program, leader) = (it.program, it.locks.leader(LockKey::literal("leader:relay")));
     let work = move |term| relay(it.clone(), term);
     match program.is("spawn") {

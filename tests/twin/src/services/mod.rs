@@ -48,7 +48,7 @@ pub(crate) const SERVICES: &[Service] = &[
     Service {
         name: "signal",
         serve: |it| nested::serve(it).boxed(),
-        ways: "same other semaphore same+max-hold semaphore+max-hold",
+        ways: "same other semaphore same+max-hold semaphore+max-hold semaphore+looping",
     },
     Service {
         name: "readers",
@@ -62,13 +62,13 @@ pub(crate) const SERVICES: &[Service] = &[
     },
     Service {
         name: "job",
-        serve: |it| job::serve(it).boxed(),
-        ways: "every slow failing at once spawn every+own-store \
+        serve: |it| async move { job::start(&it) }.boxed(),
+        ways: "every daily slow failing at once spawn every+own-store \
                until-done until-done+failing until-done+one-fails until-done+own-store",
     },
     Service {
         name: "leader",
-        serve: |it| leader::serve(it).boxed(),
+        serve: |it| async { leader::start(it) }.boxed(),
         ways: "steady failing locking deaf spawn steady+own-store",
     },
     Service { name: "hand-over", serve: |it| hand_over::serve(it).boxed(), ways: "plain put-back" },

@@ -2,14 +2,31 @@
 
 use distlock::LockError;
 use distlock::settings::OnLost;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use crate::instance::Instance;
-use crate::time::PATIENT;
+use crate::time::{PATIENT, ms, seconds};
 use crate::work::{Unfinished, answer, write};
 
 pub(super) async fn serve(it: Instance) {
-    it.arrivals(order).await;
+    if !it.program.is("looping") {
+        return it.arrivals(order).await;
+    }
+    while it.is_open() {
+        refund(&it).await;
+        sleep(ms(10)).await;
+    }
+}
+
+/// One slow step of a consumer. After a deploy, its successor goes on with the same key.
+async fn refund(it: &Instance) {
+    let key = it.number as u32;
+    let pay =
+        |_| it.lock("provider", 0).max_holders(3).run(|_| write(key, Instant::now(), seconds(6)));
+    answer("served", PATIENT, async {
+        it.lock("refund", key).on_lost(OnLost::Signal).run(pay).await?
+    })
+    .await;
 }
 
 async fn order(mut it: Instance) {

@@ -63,11 +63,11 @@ pub(crate) fn requests() -> usize {
     network(|it| it.requests)
 }
 
-/// How many keys the stores will still have at this `time`.
-pub(crate) fn keys_at(time: Duration) -> usize {
-    let keys = redis::keys_at(time);
+/// How many keys the stores have.
+pub(crate) fn keys() -> usize {
+    let keys = redis::keys();
     #[cfg(feature = "since-0-4")]
-    let keys = keys + own_store::keys_at(time);
+    let keys = keys + own_store::keys();
     keys
 }
 

@@ -19,8 +19,8 @@ pub(super) fn lose_data() {
     RECORDS.take();
 }
 
-pub(super) fn keys_at(time: Duration) -> usize {
-    records(|records| records.values().filter(|(_, end)| *end > time).count())
+pub(super) fn keys() -> usize {
+    records(|records| records.len())
 }
 
 impl LockStore for OwnStore {

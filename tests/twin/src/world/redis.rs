@@ -2,7 +2,6 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::time::Duration;
 use std::{io, mem};
 
 use simulated_redis::{ConnectionId, Server};
@@ -44,8 +43,8 @@ pub(super) fn lose_data() {
     redis(|it| it.server.flush_data());
 }
 
-pub(super) fn keys_at(time: Duration) -> usize {
-    redis(|it| it.server.keys(EPOCH + time).count())
+pub(super) fn keys() -> usize {
+    redis(|it| it.server.keys(EPOCH + now()).count())
 }
 
 /// Carries the bytes of one connection, in order and with a delay in each direction.
