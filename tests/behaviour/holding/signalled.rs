@@ -1,7 +1,9 @@
 //! A function with `on_lost = "signal"` runs to its end, though its steps take locks of their own.
 
 use std::cell::Cell;
-use std::future::pending;
+use std::future::{pending, poll_fn};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use axum::Router;
 use axum::routing::post;
@@ -12,7 +14,7 @@ use distlock::{
     HeldLock, LockClient, LockError, LockErrorKind, LockRequest, distributed_lock, lock_template,
 };
 use testkit::{Store, on_every_store, unique_key};
-use tokio::task::yield_now;
+use tokio::task::{JoinSet, yield_now};
 use tokio::time::{Instant, sleep, timeout};
 use tower::ServiceExt;
 
@@ -356,4 +358,61 @@ fn synchronous_function_reenters_after_a_loss_only_with_signal() {
     with_signal(&Shop::new(), &books).unwrap();
 
     assert_eq!(books.get(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn next_instance_does_not_overtake_a_step_that_a_shutdown_has_cancelled() {
+    let steps: [(&str, Step); _] = [
+        ("semaphore", Shop::permit),
+        ("semaphore with cancel", |shop| shop.permit().on_lost(OnLost::Cancel)),
+        ("read lock", |shop| shop.locks.on("provider").shared()),
+        ("re-entry", |shop| shop.locks.on("refund")),
+    ];
+    for (case, step) in steps {
+        for way in [Way::Call, Way::Guard] {
+            let (shop, cancelled_at) = (Shop::new(), Cell::new(None));
+            let next = LockClient::builder().memory_store(shop.store.clone()).build().unwrap();
+            let refund = shop.refund().run(async |_| {
+                hang(&shop, step(&shop), way, &[]).await;
+                cancelled_at.set(Some(Instant::now()));
+            });
+            let retry = next.on("refund").wait(LONG).run(async |_| Instant::now());
+
+            let (_, _, begun_at) = tokio::join!(biased; refund, shop.locks.shutdown(SOON), retry);
+
+            // The step's request is still on its way to the provider.
+            let lands_at = cancelled_at.get().unwrap() + ms(1_000);
+            assert!(begun_at.unwrap() >= lands_at, "{case}, {way:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn step_that_outlives_its_lock_is_not_woken_by_the_end_of_each_other_call() {
+    const CALLS: u64 = 1_000;
+    let (shop, polls) = (Shop::new(), Arc::new(AtomicU64::new(0)));
+    let mut calls = JoinSet::new();
+    for number in 0..CALLS {
+        let (shop, polls, key) = (shop.clone(), Arc::clone(&polls), format!("refund:{number}"));
+        let mut refund =
+            Box::pin(shop.locks.on(&key).on_lost(OnLost::Signal).run(async move |_| {
+                let step = shop.locks.on(&key).run(async |_| {
+                    shop.store.lose(&key);
+                    sleep(LONG + ms(number)).await;
+                });
+                step.await
+            }));
+        calls.spawn(poll_fn(move |cx| {
+            polls.fetch_add(1, Ordering::Relaxed);
+            refund.as_mut().poll(cx)
+        }));
+    }
+    sleep(LONG - SOON).await;
+
+    let (shut_down, refunds) = tokio::join!(shop.locks.shutdown(LONG), calls.join_all());
+
+    shut_down.unwrap();
+    assert!(refunds.iter().all(|refund| matches!(refund, Ok(Ok(())))));
+    let polls = polls.load(Ordering::Relaxed);
+    assert!(polls <= 10 * CALLS, "{polls} polls");
 }

@@ -22,6 +22,8 @@ pub(crate) struct Statement<'a> {
     begun_at: Duration,
     /// Whether it is the function of a [sale](crate::sales). Others are promised only the shortest time.
     pub(crate) is_sale: bool,
+    /// Whether the end of a shutdown cancels the function. Its callers' keys must then stay too.
+    pub(crate) is_stoppable: bool,
     /// Until when its locks were known to be valid.
     valid_until: Duration,
 }
@@ -45,7 +47,8 @@ impl<'a> Statement<'a> {
     ) -> Self {
         let keys = keys.iter().copied().filter(|key| around.contains(key)).collect();
         let (begun_at, valid_until) = (sim().now(), Duration::ZERO);
-        Self { process, held, keys, around, made_at, begun_at, is_sale: false, valid_until }
+        let (is_sale, is_stoppable) = (false, false);
+        Self { process, held, keys, around, made_at, begun_at, is_sale, is_stoppable, valid_until }
     }
 
     /// Call this at each poll of the function.
@@ -83,6 +86,21 @@ impl Drop for Statement<'_> {
             note!("a statement under {name} takes effect at {landing:?}");
             key.landing = key.landing.max(landing);
             landings.extend(key.living_turns().into_iter().map(|turn| (turn, landing)));
+        }
+        let is_shut_down = self.held.check().is_err_and(|it| it.kind() == LockErrorKind::ShutDown);
+        if self.is_stoppable && is_shut_down && sim.faults.has_spared(self.process) {
+            for name in &self.around {
+                let key = judge.key(name);
+                let ends = key
+                    .end_for(self.process)
+                    .saturating_sub(sim.plan.grace() + sim.plan.longest_lease() / 100);
+                if !key.has_had_max_hold {
+                    let for_holders = (now + SHORTEST - ms(1)).min(ends);
+                    let landing = Landing { for_holders, ..Landing::default() };
+                    key.landing = key.landing.max(landing);
+                    landings.extend(key.living_turns().into_iter().map(|turn| (turn, landing)));
+                }
+            }
         }
         // The random part is at most as long as the call, with the calls around it, has lasted.
         let random = now - judge.oldest_call(self.process).unwrap_or(now).min(self.made_at);
