@@ -31,9 +31,14 @@ fn database_among_the_parameters_must_be_the_one_in_use() {
         let text = fault_in(url);
         assert!(text.contains(told), "{url}: {text}");
     }
-    for url in
-        ["redis://h?db=0", "redis://h/2?dbindex=2", "redis://h/2?db=2", "redlock://a,b,c/2?db=2"]
-    {
+    for url in [
+        "redis://h?db=0",
+        "redis://h/2?dbindex=2",
+        "redis://h/2?db=2",
+        "redlock://a,b,c/2?db=2",
+        "redis://h/0?virtual_host=/",
+        "redis://h/2?virtual_host=/2",
+    ] {
         assert!(LockClient::builder().url(url).build().unwrap().__ignored_parameters().is_empty());
     }
 }

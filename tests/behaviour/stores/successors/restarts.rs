@@ -3,12 +3,13 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use distlock::{LockClient, LockErrorKind, distributed_lock};
+use futures_util::future::join_all;
 use testkit::{Data, Imitation, Proxy, RedisServer, eventually, patient, unique_key};
 use tokio::task::block_in_place;
 use tokio::time::sleep;
 
 use super::{hold, overlaps};
-use crate::common::{LONG, LockText, RENEWED, SOON, ms};
+use crate::common::{LONG, LockText, RENEWED, SOON, literal, ms};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn holder_stops_before_a_restarted_server_grants_its_lock() {
@@ -41,11 +42,30 @@ async fn overlaps_after_losing_data(server: &RedisServer, scheme: &str) -> usize
 /// after its rival.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn holder_stops_first_if_the_address_moves_to_an_empty_server() {
-    let [former, successor] = [(); 2].map(|()| RedisServer::start());
+    assert_eq!(overlaps_after_a_move_to(&RedisServer::start()).await, 0);
+}
+
+/// Such a server looks as if it had loaded the former one's file.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn holder_stops_first_if_the_empty_server_has_an_append_only_file_of_its_own() {
+    let switched_on = RedisServer::start();
+    switched_on.run::<()>(&["CONFIG", "SET", "appendonly", "yes"]);
+    let (rewritten, restarted) = (RedisServer::durable(), RedisServer::durable());
+    rewritten.run::<()>(&["BGREWRITEAOF"]);
+    block_in_place(|| restarted.restart(Data::Kept));
+
+    let overlaps = join_all([&switched_on, &rewritten, &restarted].map(overlaps_after_a_move_to));
+
+    assert_eq!(overlaps.await, [0; 3]);
+}
+
+async fn overlaps_after_a_move_to(successor: &RedisServer) -> usize {
+    let former = RedisServer::start();
     let [far, near] = [(); 2].map(|()| Proxy::start(former.address()));
     let holders = hold(&far.url(), &[unique_key("moved")]).await;
     let rival = patient(near.url()).connect().await.unwrap();
-    has_run_for_five_seconds(&successor).await;
+    has_run_for_five_seconds(successor).await;
+    rival.on("before").wait(LONG).run(async |_| ()).await.unwrap();
 
     for path in [&far, &near] {
         path.lead_to(successor.address());
@@ -56,7 +76,24 @@ async fn holder_stops_first_if_the_address_moves_to_an_empty_server() {
         far.cut();
     };
 
-    assert_eq!(tokio::join!(overlaps(&rival, &holders), cut).0, 0);
+    tokio::join!(overlaps(&rival, &holders), cut).0
+}
+
+/// Such a client takes the server for a proxy that hangs up on `HELLO`, and does not ask for its identity.
+#[tokio::test]
+async fn client_whose_first_two_handshakes_were_cut_pauses_after_a_restart() {
+    let server = RedisServer::start();
+    let path = Proxy::start(server.address());
+    (0..2).for_each(|_| path.cut_at_next_request("HELLO"));
+    let locks = patient(path.url()).build().unwrap();
+    assert_eq!(locks.holder(literal("before")).await.unwrap(), None);
+
+    server.kill();
+    assert!(locks.holder(literal("down")).await.is_err());
+    server.restart(Data::Lost);
+
+    let error = locks.on("short").wait(ms(1_500)).acquire().await.unwrap_err();
+    assert!(error.to_string().contains("just restarted"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -226,7 +263,7 @@ async fn try_lock_right_after_a_restart_gets_a_free_lock() {
     let server = RedisServer::start();
     let locks = patient(server.url()).connect().await.unwrap();
     block_in_place(|| server.restart(Data::Lost));
-    let several = locks.lock_all(["a", "b"].map(crate::common::literal));
+    let several = locks.lock_all(["a", "b"].map(literal));
     let (one, several) = tokio::join!(locks.on("daily").try_acquire(), several.try_acquire());
     assert!(one.unwrap().is_some());
     assert!(several.unwrap().is_some());
