@@ -3,6 +3,7 @@
 
 mod check;
 mod faults;
+mod late_takes;
 mod mock;
 mod opening;
 mod paused;

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::future::pending;
 use std::io;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -48,6 +49,8 @@ pub(crate) enum Design {
 pub(crate) enum Network {
     /// Each way takes 1 to 4 ms.
     Healthy,
+    /// Each way takes 85 ms.
+    Distant,
     /// Also delays 2 % of the messages by up to 2 s, and has each other fault at 1 % of the requests.
     Rough,
     /// Delays 7 % by up to 30 s, and has each other fault at 3 %.
@@ -74,6 +77,7 @@ pub(crate) struct Server {
     random: Mutex<Rng>,
     tables: Mutex<Tables>,
     transaction: Semaphore,
+    requests: AtomicUsize,
 }
 
 /// Times are in milliseconds.
@@ -108,6 +112,7 @@ impl Server {
             random: Mutex::new(Rng::with_seed(seed)),
             tables: Mutex::default(),
             transaction: Semaphore::new(1),
+            requests: AtomicUsize::new(0),
         })
     }
 
@@ -126,6 +131,13 @@ impl Server {
         let (now, tables) = (self.now(), self.tables());
         let locked = tables.records.iter().filter(|(_, (_, end))| *end > now);
         locked.map(|(key, _)| key.clone()).collect()
+    }
+
+    /// How many requests are sent in the next `time`.
+    pub(crate) async fn requests_during(&self, time: Duration) -> usize {
+        let before = self.requests.load(Ordering::Relaxed);
+        sleep(time).await;
+        self.requests.load(Ordering::Relaxed) - before
     }
 
     pub(crate) fn has_issued_a_token(&self) -> bool {
@@ -167,6 +179,7 @@ impl Server {
 
     fn delay(&self) -> Duration {
         match (self.network, self.roll(100)) {
+            (Network::Distant, _) => ms(85),
             (Network::Rough, 0..2) | (Network::Wild, 0..5) => ms(self.roll(2_000)),
             (Network::Wild, 5..7) => ms(self.roll(30_000)),
             _ => ms(1 + self.roll(4)),
@@ -175,7 +188,7 @@ impl Server {
 
     fn has_fault(&self) -> bool {
         let percent = match self.network {
-            Network::Healthy => 0,
+            Network::Healthy | Network::Distant => 0,
             Network::Rough => 1,
             Network::Wild => 3,
         };
@@ -221,6 +234,7 @@ impl Mock {
         step: impl Fn(&Server, &mut Tables, &str, u64) -> T + Clone + Send + 'static,
     ) -> Result<T, BoxError> {
         let server = &self.server;
+        server.requests.fetch_add(1, Ordering::Relaxed);
         let _connection = self.connections.acquire().await?;
         let has_own_clock =
             matches!(server.design, Design::OwnClocksWithMargin | Design::OwnClocksWithoutMargin);

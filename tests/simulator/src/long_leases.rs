@@ -152,13 +152,13 @@ async fn unlock_frozen_waiter(holder: usize, waiter: usize, lease: Duration) {
     tokio::join!(run_in(waiter, wait), unlock);
 }
 
-/// Checks that the releases which the faults have left are repeated only every 5 to 10 s.
+/// Checks that the releases which the faults have left are repeated ever more rarely.
 pub(crate) async fn expect_rare_releases() {
     let sim = sim();
     if sim.plan.long_lease().is_none() || sim.faults.is_calm() {
         return;
     }
-    // Dead connections are found in this time, and the pauses reach their limit.
+    // Dead connections are found in this time, and the pauses grow beyond ten seconds.
     sleep_until_after_faults(ms(60_000)).await;
     sim.judge.borrow_mut().requests = Some(BTreeMap::new());
     sleep(ms(60_000)).await;
@@ -166,7 +166,7 @@ pub(crate) async fn expect_rare_releases() {
     for (owner, count) in requests {
         let text = || format!("{count} requests for {owner} in a minute, long after the faults");
         // The last retry, at the end of the lease, comes on top.
-        sim.require(count <= 60 / 5 + 2, Rule::Requests, text);
+        sim.require(count <= 5 + 1, Rule::Requests, text);
     }
 }
 
