@@ -9,14 +9,17 @@ use tokio::time::sleep;
 
 use crate::common::{LockText, ms};
 
-/// Starts ten reads and ten quick writes a second, in turns. Returns how many of the 300 of each are served.
-async fn served(client: &LockClient, read: Duration) -> (usize, usize) {
+/// For 30 seconds, starts ten quick writes a second, and `reads` reads before each of them. Returns how many
+/// reads and writes are served.
+async fn served(client: &LockClient, reads: u64, read: Duration) -> (usize, usize) {
+    let is_write = |number: u64| number % (reads + 1) == reads;
     let (readers, writers) = (Cell::new(0), Cell::new(0));
     let call = async |number: u64| {
-        sleep(ms(number * 50)).await;
-        let (request, inside, time) = match number % 2 {
-            0 => (client.on("report").shared(), &readers, read),
-            _ => (client.on("report"), &writers, ms(5)),
+        sleep(ms(number * 100 / (reads + 1))).await;
+        let (request, inside, time) = if is_write(number) {
+            (client.on("report"), &writers, ms(5))
+        } else {
+            (client.on("report").shared(), &readers, read)
         };
         let outcome = request.run(async |_| {
             inside.update(|count| count + 1);
@@ -26,16 +29,24 @@ async fn served(client: &LockClient, read: Duration) -> (usize, usize) {
         });
         outcome.await.inspect_err(|error| assert!(error.is_busy(), "{error}")).is_ok()
     };
-    let outcomes = join_all((0..600).map(call)).await;
-    let count = |first: usize| outcomes[first..].iter().step_by(2).filter(|it| **it).count();
-    println!("reads of {read:?}: {} readers and {} writers", count(0), count(1));
-    (count(0), count(1))
+    let outcomes = join_all((0..300 * (reads + 1)).map(call)).await;
+    let served = (0..).zip(outcomes).filter_map(|(number, is_served)| is_served.then_some(number));
+    let (writes, reads): (Vec<_>, Vec<_>) = served.partition(|number| is_write(*number));
+    println!("reads of {read:?}: {} readers and {} writers", reads.len(), writes.len());
+    (reads.len(), writes.len())
+}
+
+#[tokio::test(start_paused = true)]
+async fn writers_are_served_among_a_hundred_readers_a_second() {
+    let (readers, writers) = served(&LockClient::in_memory(), 10, ms(1_000)).await;
+
+    assert!(readers > 2_700 && writers > 270, "{readers} of 3 000 and {writers} of 300");
 }
 
 #[tokio::test(start_paused = true)]
 async fn slow_readers_and_frequent_writers_are_both_served() {
     for (read, least_writers) in [(300, 270), (1_000, 270), (2_000, 100)] {
-        let (readers, writers) = served(&LockClient::in_memory(), ms(read)).await;
+        let (readers, writers) = served(&LockClient::in_memory(), 1, ms(read)).await;
 
         assert!(
             readers >= 270 && writers >= least_writers,
