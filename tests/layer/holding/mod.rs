@@ -8,3 +8,4 @@ mod nested_calls;
 mod released_too_early_or_late;
 mod runs_on;
 mod slow_release;
+mod unread_bodies;

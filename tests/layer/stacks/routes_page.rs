@@ -22,6 +22,38 @@ fn page_shows_the_files_that_run() {
 
     assert!(page.contains(include_str!("../../recipes/printed/own_response.rs")));
     assert!(page.contains(include_str!("../../recipes/printed/download.rs")));
+    assert!(page.contains(include_str!("../../recipes/printed/body_limits.rs")));
+}
+
+mod body_limits {
+    use tower::limit::GlobalConcurrencyLimitLayer;
+    use tower_http::limit::RequestBodyLimitLayer;
+
+    use super::{LONG, LockClient, LockLayer, Router, ask, hold, on_post};
+    use crate::bodies::request_bodies::of_size;
+    use crate::kit::waiters;
+
+    #[tokio::test(start_paused = true)]
+    async fn at_most_200_bodies_of_one_mib_wait_whatever_their_connections() {
+        let locks = LockClient::in_memory();
+        let lock = LockLayer::new(&locks, "upload").wait(LONG);
+        let routes = Router::new().route("/", on_post(async || ()).route_layer(lock));
+        let app: Router = include!("../../recipes/printed/body_limits.rs");
+        assert_eq!(ask(&app, of_size("/", (1 << 20) + 1)).await.status, 413);
+        let held = hold(&locks, "upload").await;
+
+        let mut uploads = tokio::task::JoinSet::new();
+        for _ in 0..300 {
+            // `axum::serve` does this for each connection.
+            let connection: Router = app.clone().with_state(());
+            uploads.spawn(async move { ask(&connection, of_size("/", 1_000)).await.status });
+        }
+        tokio::time::sleep(LONG / 2).await;
+
+        waiters(&locks, 200).await;
+        held.release().await.unwrap();
+        assert_eq!(uploads.join_all().await, [200; 300]);
+    }
 }
 
 mod per_user {

@@ -1,0 +1,3 @@
+routes
+    .layer(GlobalConcurrencyLimitLayer::new(200))
+    .layer(RequestBodyLimitLayer::new(1024 * 1024))
