@@ -431,6 +431,33 @@ async fn options_use_bindings_and_mut_parameters_also_below_instrument() {
     .await;
 }
 
+#[tokio::test]
+async fn when_reads_a_mut_variable_of_a_pattern_below_instrument() {
+    use axum::Json;
+
+    #[async_trait]
+    trait Carts {
+        async fn pop(&self, items: Json<Vec<u8>>) -> Result<Option<u8>, LockError>;
+    }
+    #[async_trait]
+    impl Carts for () {
+        #[tracing::instrument(skip_all)]
+        #[distributed_lock(key = "boxed:cart", when = !items.is_empty())]
+        async fn pop(&self, Json(mut items): Json<Vec<u8>>) -> Result<Option<u8>, LockError> {
+            Ok(items.pop())
+        }
+    }
+
+    with_default(async |client| {
+        let held = client.lock(LockKey::literal("boxed:cart")).acquire().await.unwrap();
+        assert_eq!(().pop(Json(Vec::new())).await.unwrap(), None);
+        held.release().await.unwrap();
+
+        assert_eq!(().pop(Json(vec![7])).await.unwrap(), Some(7));
+    })
+    .await;
+}
+
 const PREFIX: &str = "shop";
 
 #[tokio::test]

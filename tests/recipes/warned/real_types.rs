@@ -35,7 +35,7 @@ async fn in_its_callers_transaction(_conn: &mut PgConnection) -> Done { // refus
 }
 
 #[distributed_lock(key = "stock")]
-async fn pooled(_conn: &mut sqlx::pool::PoolConnection<Postgres>) -> Done { // refused: borrowed_connection
+async fn pooled(_conn: &mut sqlx::pool::PoolConnection<Postgres>) -> Done {
     Ok(())
 }
 

@@ -14,6 +14,7 @@ pub struct GpgConnection;
 pub struct GPGConnection;
 pub struct RWPgConnection;
 pub struct PoolConnection<Database>(pub Database);
+pub struct PooledConnection<Manager>(pub Manager);
 pub struct Postgres;
 pub struct Request<T>(pub T);
 pub struct Streaming<T>(pub T);
@@ -115,9 +116,9 @@ pub async fn connections(
     _keyring: &mut GpgConnection,
     _capitals: &mut GPGConnection,
     _writable: &mut RWPgConnection, // refused: borrowed_connection
-    _pooled: &mut PoolConnection<Postgres>, // refused: borrowed_connection
-    _of_diesel: &mut PoolConnection<Vec<SqliteConnection>>, // refused: borrowed_connection
-    _pooled_redis: &mut PoolConnection<MultiplexedConnection>,
+    _pooled: &mut PoolConnection<Postgres>,
+    _of_diesel: &mut PooledConnection<Vec<SqliteConnection>>, // refused: borrowed_connection
+    _pooled_redis: &mut PooledConnection<MultiplexedConnection>,
 ) -> Done {
     Ok(())
 }
