@@ -3,6 +3,7 @@
 
 mod check;
 mod faults;
+mod jobs;
 mod late_takes;
 mod mock;
 mod opening;

@@ -108,7 +108,7 @@ async fn job_at_work() -> (Stage, Process, Process) {
         command.env("WORK_MS", work);
         command
     });
-    // The job then begins with the newest tick, and not with one whose window is about to end.
+    // The job then begins with the newest tick, instead of waiting for the next.
     let newest = UNIX_EPOCH.elapsed().unwrap().as_secs() / 10 * 10;
     stage.redis.run::<()>(&["SET", &format!("jobs:nightly:{newest}000"), "earlier", "EX", "300"]);
     let first = stage.start(first);

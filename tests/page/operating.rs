@@ -175,7 +175,7 @@ async fn keys_of_a_jobs_tick_say_that_it_is_done() {
     let [here, elsewhere] = two_clients();
     let job = elsewhere.job(LockKey::literal("invoices")).every(Duration::from_hours(24));
     let job = job.until_done(Duration::from_hours(24));
-    let _running = tokio::spawn(job.run(async |_| Ok::<_, std::io::Error>(())));
+    job.run_once(async |_| ()).await.unwrap();
     let address = serve(app(page_of(&here))).await;
     let mut browser = Browser::start();
 

@@ -21,5 +21,5 @@ impl DutyMeter {
 
     pub(crate) fn set_ticks(&self, _: Option<Duration>, _: Option<Duration>) {}
 
-    pub(crate) fn set_success(&self, _: Duration) {}
+    pub(crate) fn set_success(&self, _: Duration, _: Duration) {}
 }

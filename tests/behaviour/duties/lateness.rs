@@ -55,6 +55,23 @@ async fn claim_lasts_until_the_next_tick_and_for_at_most_30_days() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn single_tick_is_remembered_for_its_window_and_five_minutes() {
+    let settings: [fn(Job) -> Job; 2] = [|job| job.max_lateness(HOUR), |job| job.until_done(HOUR)];
+    for setting in settings {
+        let night = Night::new(SECOND);
+        night.start_unscheduled(0, |job| setting(job.at(UNIX_EPOCH + MIDNIGHT))).ends().await;
+        let claim = format!("{KEY}:{}", MIDNIGHT.as_millis());
+
+        for (time, is_kept) in [(HOUR + 4 * MINUTE, true), (HOUR + 6 * MINUTE, false)] {
+            night.until(time).await;
+            for key in [claim.clone(), format!("{claim}:done")] {
+                assert_eq!(night.store.owner_of(&key).await.is_some(), is_kept, "{key}");
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn hourly_job_outlasts_an_outage_of_up_to_five_minutes() {
     for (outage, runs) in [(2 * MINUTE, 1), (290 * SECOND, 1), (310 * SECOND, 0)] {
         let night = Night::new(SECOND);

@@ -1,11 +1,13 @@
 //! Leaders and scheduled jobs.
 
+mod changed_schedules;
 mod failed_runs;
 mod lateness;
 mod leader;
 mod nights;
 mod panicking_drop;
 mod refused_duties;
+mod run_for;
 mod scheduled;
 mod spawned;
 mod testing_page;

@@ -87,6 +87,13 @@ impl Night {
         Instance { locks, running: tokio::spawn(running) }
     }
 
+    /// Starts an instance and stops it again before midnight, so that the job is older than that tick.
+    pub(super) async fn deploy_briefly(&self, set_up: impl FnOnce(Job) -> Job) {
+        let instance = self.start(usize::MAX, set_up);
+        sleep(SECOND / 2).await;
+        instance.stop().await;
+    }
+
     /// Fails at its end if the database is down. It never asks whether to stop.
     pub(super) async fn work(self, instance: usize, tick: Tick) -> Result<(), &'static str> {
         let (_visit, began_at) = (self.inside.enter(), self.now());

@@ -43,7 +43,7 @@ async fn job_outlasts_a_wrong_password_and_a_missing_permission() {
         change(&server, fault);
         let runs = Arc::new(AtomicUsize::new(0));
         let counted = Arc::clone(&runs);
-        let job = locks.job(LockKey::literal("job")).every(ms(1_000)).max_lateness(ms(1_000));
+        let job = locks.job(LockKey::literal("job")).every(ms(2_000)).max_lateness(ms(1_000));
         let running = tokio::spawn(job.run(move |_| {
             counted.fetch_add(1, Ordering::SeqCst);
             async {}

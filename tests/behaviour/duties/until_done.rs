@@ -2,17 +2,19 @@
 
 use std::cell::Cell;
 use std::future::pending;
+use std::sync::{Arc, mpsc};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use distlock::jobs::{Job, TickOutcome};
-use distlock::{LockClient, LockErrorKind};
+use distlock::{HeldLock, LockClient, LockErrorKind};
 use futures_util::future::join_all;
 use testkit::{Data, Proxy, RedisServer, Store, on_every_store, patient, unique_key};
 use tokio::sync::Notify;
-use tokio::time::sleep;
+use tokio::task::block_in_place;
+use tokio::time::{sleep, timeout};
 
 use super::nights::{DAY, HOUR, Instance, KEY, MIDNIGHT, MINUTE, Night, SECOND};
-use crate::common::{Inside, LONG, LockText, due_at, literal, ms};
+use crate::common::{Inside, LONG, LockText, RENEWED, due_at, literal, ms};
 
 on_every_store! {
     failed_tick_is_repeated_until_one_run_succeeds: min_hold,
@@ -149,6 +151,7 @@ async fn standby_takes_over_within_a_minute_of_a_crash() {
     // The first run may itself be late.
     for (begins, lasts) in [(SECOND, ms(1)), (SECOND, 20 * MINUTE), (3 * HOUR, ms(1))] {
         let night = Night::new(HOUR);
+        night.deploy_briefly(until_done).await;
         night.until(begins).await;
         let runner = night.start(0, until_done);
         sleep(lasts).await;
@@ -180,6 +183,7 @@ async fn tick_is_done_within_ten_minutes_after_its_database_is_back() {
 async fn tick_at_which_no_instance_was_up_runs_at_the_next_start_within_its_window() {
     for (start, runs) in [(WINDOW - MINUTE, 1), (WINDOW + MINUTE, 0)] {
         let night = Night::new(SECOND);
+        night.deploy_briefly(until_done).await;
         night.until(start).await;
 
         night.start(0, until_done);
@@ -224,6 +228,7 @@ async fn no_run_starts_after_the_window_and_the_next_tick_runs_as_usual() {
 async fn ticks_within_a_long_window_run_oldest_first_through_a_restart() {
     let night = Night::new(MINUTE);
     let set_up = |job: Job| job.every(HOUR).until_done(3 * HOUR);
+    night.deploy_briefly(set_up).await;
     night.set_database_down(true);
     night.until(150 * MINUTE).await;
     let first = night.start(0, set_up);
@@ -304,6 +309,76 @@ async fn run_that_returns_ok_in_a_shutdown_is_done_unless_it_has_seen_the_signal
 
         assert_eq!(outcome.unwrap(), expected);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn run_that_returns_ok_after_a_nested_lock_has_told_it_to_stop_is_repeated() {
+    for is_awaited in [false, true] {
+        let night = Night::new(SECOND);
+        let (leaving, next) = (night.store.client(), night.store.client());
+        let pay = async |held: HeldLock| {
+            if is_awaited {
+                return held.stopping().await;
+            }
+            while !held.is_stopping() {
+                sleep(SECOND).await;
+            }
+        };
+        let running = until_done(night.job(&leaving)).run(|_| leaving.on("payroll").run(pay));
+        let shutdown = async {
+            night.until(30 * SECOND).await;
+            leaving.shutdown(MINUTE).await
+        };
+        tokio::try_join!(running, shutdown).unwrap();
+
+        let outcome = until_done(night.job(&next)).run_once(|_| async {}).await;
+
+        assert_eq!(outcome.unwrap(), TickOutcome::Done);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn instance_that_always_fails_delays_a_tick_by_less_than_a_minute() {
+    for fails_after in [ms(1), 40 * SECOND, 44 * SECOND] {
+        for _ in 0..40 {
+            let night = Night::new(SECOND);
+            let broken = until_done(night.job(&night.store.client())).run(move |_| async move {
+                sleep(fails_after).await;
+                Err::<(), _>("its disk is full")
+            });
+            let broken = tokio::spawn(broken);
+            night.until(ms(1)).await;
+            let healthy = night.start(1, until_done);
+
+            night.until(MINUTE).await;
+
+            assert_eq!(night.completed().len(), 1, "{fails_after:?}");
+            broken.abort();
+            healthy.stop().await;
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn run_that_blocks_its_thread_beyond_max_hold_is_repeated() {
+    let (store, key, tick) = (Store::redis(), unique_key("job"), SystemTime::now());
+    let ((unblock, blocked), has_begun) = (mpsc::channel::<()>(), Arc::new(Notify::new()));
+    let (job, begins) = (quick_job(&store.client(), &key, tick), Arc::clone(&has_begun));
+    let stuck = tokio::spawn(async move {
+        let work = async move |_| {
+            begins.notify_one();
+            block_in_place(|| blocked.recv())
+        };
+        job.lease(RENEWED).max_hold(RENEWED).run_once(work).await
+    });
+    has_begun.notified().await;
+
+    let standby = quick_job(&store.client(), &key, tick);
+    let repeat = timeout(LONG, standby.run_once(|_| async {})).await;
+
+    drop(unblock);
+    assert_eq!(repeat.expect("the tick is repeated").unwrap(), TickOutcome::Done);
+    assert_eq!(stuck.await.unwrap().unwrap(), TickOutcome::Failed);
 }
 
 #[tokio::test(start_paused = true)]

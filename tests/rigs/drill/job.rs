@@ -50,8 +50,8 @@ impl Ticks {
 
     /// The ticks that never finished, although a later one finished before `end`.
     ///
-    /// A new job begins with a tick whose window is about to end. So the first [`WINDOW`] of ticks is left
-    /// out, which are those from before the drill.
+    /// A job that may not store its schedule begins with a tick whose window is about to end. So the first
+    /// [`WINDOW`] of ticks is left out.
     pub(crate) fn skipped(&self, end: Moment) -> Vec<u64> {
         let first = self.0.keys().next().map_or(0, |first| first + WINDOW.as_secs());
         let last = self.0.iter().rfind(|(_, runs)| runs[0] < end).map_or(0, |(tick, _)| *tick);

@@ -1,0 +1,59 @@
+//! One run of a tick of any date, for [`run_for`](super::Job::run_for). It neither claims the tick, nor waits for the
+//! pause between attempts.
+//!
+//! The job's lock and the done mark keep it apart from the scheduled runs.
+
+use std::future::Future;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use super::runner::Runner;
+use super::schedule::StartWindow;
+use super::tick::{Tick, TickOutcome};
+use crate::duty::work::WorkOutput;
+use crate::error::LockError;
+
+pub(super) async fn run<F, W>(
+    runner: &Runner,
+    instant: SystemTime,
+    work: F,
+) -> Result<TickOutcome, LockError>
+where
+    F: FnOnce(Tick) -> W,
+    W: Future<Output: WorkOutput>,
+{
+    let window = window_at(runner, instant)?;
+    let mut admission = match runner.locks.admit_tick() {
+        Ok(admission) => admission,
+        Err(error) => return runner.report_skip(window, error.into()),
+    };
+    let from_now = StartWindow { tick: runner.now(), ..window };
+    let taking = runner.retry(from_now, |left| runner.lock_unless_done(window, left));
+    let lock = match runner.locks.until_drain(taking).await.unwrap_or_else(|it| Err(it.into())) {
+        Ok(lock) => lock,
+        Err(skip) => return runner.report_skip(window, skip),
+    };
+    admission.got_lock();
+    // A run that has begun before its tick must not take the place of the scheduled one.
+    let is_due = window.tick <= runner.now();
+    let open = StartWindow { max_lateness: Duration::MAX, ..window };
+    let outcome = runner.work_under(&lock, open, work).await;
+    let outcome = outcome.or_else(|skip| runner.report_skip(window, skip));
+    if is_due && matches!(outcome, Ok(TickOutcome::Done)) {
+        runner.mark_done(window).await;
+    }
+    // Only `strict` makes this fail, with a loss that is logged and counted as any other.
+    let _ = lock.release().await;
+    outcome
+}
+
+/// Under a mistyped instant the work would pass for another tick, and the real one could run too.
+fn window_at(runner: &Runner, instant: SystemTime) -> Result<StartWindow, LockError> {
+    let time = instant.duration_since(UNIX_EPOCH).unwrap_or_default();
+    // Ticks are whole milliseconds.
+    let window = runner.timetable.after(time.saturating_sub(Duration::from_millis(1))).next();
+    window.filter(|window| window.tick <= time).ok_or_else(|| {
+        LockError::config(
+            "the job has no tick at the instant given to run_for: take one from ticks_after",
+        )
+    })
+}
