@@ -91,6 +91,36 @@ async fn handler_that_needs_more_of_its_body_is_cancelled() {
     }
 }
 
+/// A multipart parser reads again without yielding, while it still has fields in its own buffer.
+#[tokio::test(start_paused = true)]
+async fn handler_that_works_through_a_partial_multipart_never_commits() {
+    let (store, door) = (Store::memory(), Door::open());
+    let commit = door.clone();
+    let careless = move |mut form: Multipart| async move {
+        while let Ok(Some(field)) = form.next_field().await {
+            let Ok(_) = field.bytes().await else { break };
+            sleep(SECOND / 10).await;
+        }
+        commit.pass().await;
+    };
+    let lock = LockLayer::new(&store.client(), "account");
+    let app = Router::new().route(PATH, on_post(careless).route_layer(lock));
+    let app = app.layer(axum::extract::DefaultBodyLimit::disable());
+    let request = with_header(post(PATH), "content-type", "multipart/form-data; boundary=b");
+    let (request, frames) = upload(request);
+    let head = b"\r\n--b\r\ncontent-disposition: form-data; name=\"row\"\r\n\r\n";
+    for _ in 0..90 {
+        frames.send(Ok(Frame::data([&head[..], &[0; 50_000]].concat().into()))).unwrap();
+    }
+
+    timeout(SECOND + SECOND / 20, ask(&app, request)).await.unwrap_err();
+    frames.send(Err(std::io::ErrorKind::ConnectionReset.into())).unwrap();
+
+    sleep(5 * SECOND).await;
+    freed(&store, "account").await;
+    assert_eq!(door.entered(), 0);
+}
+
 /// Sends `request` to a handler that will `read` it, debit, wait and credit. The client leaves during that wait.
 async fn expect_whole_transfer<F: Future<Output = ()> + Send>(
     configure: fn(LockLayer) -> LockLayer,
