@@ -416,3 +416,13 @@ async fn step_that_outlives_its_lock_is_not_woken_by_the_end_of_each_other_call(
     let polls = polls.load(Ordering::Relaxed);
     assert!(polls <= 10 * CALLS, "{polls} polls");
 }
+
+#[tokio::test(start_paused = true)]
+async fn step_that_reaches_its_own_max_hold_does_not_keep_its_callers_key() {
+    let shop = Shop::new();
+    let step = shop.permit().max_hold(ms(300));
+
+    shop.refund().run(|_| hang(&shop, step, Way::Call, &[])).await.unwrap();
+
+    assert!(shop.locks.on("refund").try_acquire().await.unwrap().is_some());
+}

@@ -22,7 +22,7 @@ pub(crate) struct Statement<'a> {
     begun_at: Duration,
     /// Whether it is the function of a [sale](crate::sales). Others are promised only the shortest time.
     pub(crate) is_sale: bool,
-    /// Whether the end of a shutdown cancels the function. Its callers' keys must then stay too.
+    /// Whether the function has a semaphore or a read lock, and a shutdown cancels it. Its callers' keys must then stay.
     pub(crate) is_stoppable: bool,
     /// Until when its locks were known to be valid.
     valid_until: Duration,
