@@ -95,6 +95,24 @@ fn spawned_job_and_leader_come_back_after_a_long_rejection_and_ask_rarely_meanwh
     });
 }
 
+#[test]
+fn job_that_starts_while_writes_fail_leaves_no_load_and_no_error_at_shutdown() {
+    paused(async {
+        let (server, runs) = (Server::healthy(), Runs::new());
+        let store = server.store();
+        let locks = store.client().await;
+        sleep(2 * HOUR).await;
+        store.plant("take", "", Fault::Error);
+        store.plant("release", "", Fault::Error);
+
+        runs.spawn(&locks, |job| job.every(DAY).until_done(HOUR));
+
+        let requests = server.requests_during(secs(60)).await;
+        assert!(requests < 15, "{requests} requests in a minute");
+        locks.shutdown(secs(3)).await.unwrap();
+    });
+}
+
 /// A store that keeps a record for at most a week.
 struct ShortLived {
     store: Mock,

@@ -359,6 +359,18 @@ async fn instance_that_always_fails_delays_a_tick_by_less_than_a_minute() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn lone_instance_lets_others_go_first_only_once() {
+    let night = Night::new(ms(1));
+    night.set_database_down(true);
+    night.start(0, |job| job.until_done(30 * SECOND));
+
+    night.until(MINUTE).await;
+
+    // The pause between attempts is a tenth of the window.
+    assert_eq!(night.runs().len(), 9, "{:?}", night.runs());
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn run_that_blocks_its_thread_beyond_max_hold_is_repeated() {
     let (store, key, tick) = (Store::redis(), unique_key("job"), SystemTime::now());

@@ -394,14 +394,8 @@ async fn expect_nothing_left() {
     sim.clients.take();
     // A release that may come too early is repeated until its lease has ended.
     sleep(ms(30_000) + plan.longest_lease() * 2).await;
-    // The lease of a schedule's key is 15 weeks.
-    let has_schedule_key = plan.has(Feature::Jobs) && plan.is_until_done;
-    let must_have_ended = |process| !has_schedule_key || sim.faults.has_spared(process);
-    let running = sim
-        .tasks
-        .threads()
-        .into_iter()
-        .find(|it| living().any(|alive| alive == it.process) && must_have_ended(it.process));
+    let running =
+        sim.tasks.threads().into_iter().find(|it| living().any(|alive| alive == it.process));
     sim.require(running.is_none(), Rule::NothingLeft, || {
         format!("{running:?} outlives its client")
     });
