@@ -77,6 +77,8 @@ async fn waiting_request_and_running_job_finish_after_sigterm() {
     let other = patient(redis.url()).wait(LONG).lease(LONG).connect().await.unwrap();
     let charge = other.on("work:charge").acquire().await.unwrap();
     let tidy = other.on("work:tidy").acquire().await.unwrap();
+    // The job's schedule is weeks old, so it catches up on this hour's tick.
+    redis.run::<()>(&["SET", "jobs:tidy:24ee47c4:since", "an earlier deploy", "EX", "3600"]);
     let service = Service::start(&redis, log.path()).await;
     let buyer = tokio::spawn(buy(service.address, 7));
     queued_at(&redis, "work:charge", 1).await;
