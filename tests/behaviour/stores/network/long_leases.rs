@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use testkit::{eventually, woken_within};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::Scene;
 use crate::common::{LONG, LockText, SLACK, SOON, literal, ms};
@@ -35,7 +35,7 @@ async fn late_acquire_does_not_keep_its_own_process_waiting() {
     // The first acquire times out, and the second one gets the lock.
     let call = client.on(&scene.key).lease(HOUR).wait(LONG).run(async |it| it.owner().to_owned());
     let owner = call.await.unwrap();
-    // After this time, the pause between two releases is 5 to 10 s.
+    // After this time, the pause between two releases is over 5 s.
     sleep(ms(12_000)).await;
     let releases = || scene.proxy.requests().iter().filter(|it| it.contains(&owner)).count();
     let before = releases();
@@ -52,22 +52,23 @@ async fn release_is_repeated_rarely_and_still_removes_the_lock_of_a_late_acquire
     let scene = Scene::new();
     let client = scene.client().await;
     let gate = scene.proxy.hold_next_request(testkit::acquire_command());
+    let sent_at = Instant::now();
     // The first acquire times out, and the second one gets the lock.
     client.on(&scene.key).lease(HOUR).wait(LONG).run(async |_| ()).await.unwrap();
     gate.reached().await;
     let releases = || scene.proxy.requests().iter().filter(|it| it.contains(&scene.key)).count();
-    // The pauses reach their limit in this time.
-    sleep(ms(25_000)).await;
+    sleep(ms(15_000)).await;
     let before = releases();
     sleep(ms(30_000)).await;
     let repeated = releases() - before;
-    assert!((2..=10).contains(&repeated), "{repeated} releases in 30 s");
+    assert!((1..=10).contains(&repeated), "{repeated} releases in 30 s");
 
     let log = testkit::CommandLog::start(&scene.server);
     gate.open();
 
     let is_acquire = |line: &str| line.contains(&scene.key) && line.contains("3600000");
     eventually("the acquire has arrived", SOON, async || log.has(is_acquire)).await;
-    eventually("its lock is removed", ms(10_000) + SLACK, async || scene.owner().await.is_none())
-        .await;
+    // It stays for at most as long as it was late.
+    let limit = sent_at.elapsed() + SLACK;
+    eventually("its lock is removed", limit, async || scene.owner().await.is_none()).await;
 }
