@@ -21,8 +21,9 @@ fn recipes_are_the_files_that_run() {
     ];
 
     assert_eq!(blocks(RECIPES, "rust"), files);
-    let [layers] = blocks("runtime/docs/http.md", "rust,ignore").try_into().unwrap();
+    let [layers, limits] = blocks("runtime/docs/http.md", "rust,ignore").try_into().unwrap();
     assert!(files[1].replace("\n    ", "\n").contains(&layers), "the shop has these layers");
+    assert_eq!(limits, include_str!("printed/body_limits.rs"));
     assert_eq!(
         blocks("runtime/docs/guarantees.md", "rust"),
         [include_str!("printed/transaction.rs").split_once("// Not printed.\n").unwrap().1]
