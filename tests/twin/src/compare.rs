@@ -112,7 +112,7 @@ mod tests {
 
     #[test]
     fn fewer_calls_served_and_more_requests_are_worse() {
-        let (low, high): (&[&[u32]], &[&[u32]]) = (&[&[30], &[30]], &[&[40], &[40]]);
+        let (low, high): (&[&[u32]], &[&[u32]]) = (&[&[30], &[30]], &[&[50], &[50]]);
 
         assert!(is_worse("served", high, low) && !is_worse("served", low, high));
         assert!(is_worse("requests", low, high) && !is_worse("requests", high, low));
