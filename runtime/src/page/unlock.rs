@@ -30,6 +30,10 @@ pub(super) async fn unlock<B: Body>(monitor: &Monitor, body: B) -> Result<String
             LockErrorKind::Backend => StatusCode::SERVICE_UNAVAILABLE,
             _ => StatusCode::CONFLICT,
         };
+        // The page adds what that means for the unlock, and shows the cause of an outage above its table.
+        if error.kind() == LockErrorKind::Backend && error.is_retryable() {
+            return rejection(status, "the store cannot be reached, or did not answer in time.");
+        }
         Rejection { status, reason: error.to_string() }
     };
     // The viewer has only a description of another program's value.
