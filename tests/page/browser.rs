@@ -79,6 +79,12 @@ impl Browser {
         self.wait_for("!window.isLast && document.readyState === 'complete'");
     }
 
+    pub(crate) fn reload(&mut self) {
+        self.value("window.isLast = true");
+        self.call("Page.reload", &json!({}));
+        self.wait_for("!window.isLast && document.readyState === 'complete'");
+    }
+
     /// The value of an expression on the page.
     pub(crate) fn value(&mut self, expression: &str) -> Value {
         let arguments =

@@ -20,7 +20,7 @@ pub(crate) async fn open(page: LocksPage, rows: usize) -> Browser {
 }
 
 /// What an operator can read in the element with this `id`.
-fn text(browser: &mut Browser, id: &str) -> String {
+pub(crate) fn text(browser: &mut Browser, id: &str) -> String {
     let visible = format!("element('{id}').checkVisibility() ? element('{id}').innerText : ''");
     browser.value(&visible).as_str().unwrap().to_owned()
 }
@@ -171,19 +171,49 @@ async fn failed_unlock_is_explained_in_a_sentence() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn keys_of_a_jobs_tick_say_that_it_is_done() {
+async fn unlock_in_an_outage_says_once_that_it_may_still_happen() {
+    let server = RedisServer::start();
+    let _held =
+        connected(server.url(), "web-2").await.lock(lock_key!("a")).acquire().await.unwrap();
+    let here = LockClient::builder().url(server.url()).build().unwrap();
+    let mut browser = open(page_of(&here), 1).await;
+    ask(&mut browser, "a");
+
+    server.kill();
+    browser.value(CONFIRM);
+
+    browser.wait_for("!element('unlock-trouble').hidden");
+    let told = text(&mut browser, "unlock-trouble");
+    assert!(told.matches("may still happen").count() == 1 && !told.contains("os error"), "{told}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn outcome_of_an_unlock_sets_no_limit_for_a_frozen_holder() {
     let [here, elsewhere] = two_clients();
-    let job = elsewhere.job(LockKey::literal("invoices")).every(Duration::from_hours(24));
-    let job = job.until_done(Duration::from_hours(24));
-    job.run_once(async |_| ()).await.unwrap();
-    let address = serve(app(page_of(&here))).await;
-    let mut browser = Browser::start();
+    let _held = elsewhere.lock(lock_key!("a")).acquire().await.unwrap();
+    let mut browser = open(page_of(&here), 1).await;
+    ask(&mut browser, "a");
 
-    browser.open(&format!("http://{address}/admin/locks"));
+    browser.value(CONFIRM);
 
-    browser.wait_for(
-        "[...document.querySelectorAll('.badge')].some(it => it.innerText === 'tick done')",
-    );
+    browser.wait_for("element('done').textContent.includes('or longer if it is frozen')");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn paused_page_dates_the_rows_of_a_search_and_a_reload_keeps_search_and_sort() {
+    let [here, elsewhere] = two_clients();
+    let _held = elsewhere.lock_all(["a b&c", "x"].map(LockKey::literal)).acquire().await.unwrap();
+    let mut browser = open(page_of(&here), 2).await;
+    browser.value("element('pause').click()");
+    let paused = text(&mut browser, "paused");
+    browser.wait_for("!element('paused').textContent.includes(new Date().toLocaleTimeString())");
+
+    browser.value("element('search').value = 'a b&c'; element('sort').value = 'key'; search()");
+    assert_ne!(text(&mut browser, "paused"), paused);
+
+    browser.reload();
+    browser.wait_for("document.querySelectorAll('tr.lock').length === 1");
+    assert_eq!(browser.value("element('search').value + element('sort').value"), "a b&ckey");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

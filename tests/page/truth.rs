@@ -132,6 +132,23 @@ async fn page_says_how_young_a_lock_may_be_missing_from_a_large_store() {
     assert!(shown(&app, "", is_told).await["searched_ms"].as_u64() >= Some(10_000));
 }
 
+#[tokio::test]
+async fn small_store_is_not_called_large_after_it_was_frozen() {
+    let server = RedisServer::start();
+    let app = app(page_of(&connected(server.url(), "web-1").await));
+    shown(&app, "", |answer| answer["complete"] == true).await;
+    server.pause();
+    shown(&app, "", |answer| answer["searched_ms"].as_u64() > Some(11_000)).await;
+
+    server.resume();
+
+    let is_fresh = |answer: &Value| {
+        assert!(!answer["note"].as_str().unwrap().contains("large"), "{answer}");
+        answer["searched_ms"].as_u64() < Some(5_000)
+    };
+    shown(&app, "", is_fresh).await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn search_finds_a_value_as_it_was_typed() {
     let here = LockClient::in_memory();

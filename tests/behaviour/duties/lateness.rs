@@ -3,6 +3,7 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use distlock::jobs::Job;
+use testkit::Store;
 
 use super::nights::{DAY, HOUR, KEY, MIDNIGHT, MINUTE, Night, SECOND};
 
@@ -41,16 +42,23 @@ async fn deploy_that_raises_max_lateness_to_many_periods_repeats_no_run() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn claim_lasts_until_the_next_tick_and_for_at_most_30_days() {
-    for (period, days) in [(DAY, 1), (20 * DAY, 20), (300 * DAY, 30)] {
-        let night = Night::new(SECOND);
+async fn claim_lasts_until_the_next_tick_for_at_most_30_days_and_up_to_a_day_more_for_operators() {
+    let (listing, unlisting) = (Store::memory, Store::quorum);
+    for (store, period, time) in [
+        (listing(), HOUR, 2 * HOUR),
+        (listing(), DAY, 2 * DAY),
+        (listing(), 20 * DAY, 21 * DAY),
+        (listing(), 300 * DAY, 31 * DAY),
+        (unlisting(), DAY, DAY),
+    ] {
+        let night = Night::on(store, SECOND);
         night.start(0, |job| job.every(period));
         night.until(MINUTE).await;
 
         let left = night.store.remaining(&format!("{KEY}:{}", MIDNIGHT.as_millis())).await;
 
         // Five minutes are added for clocks that differ.
-        assert_eq!(left, Some(DAY * days + 4 * MINUTE), "{period:?}");
+        assert_eq!(left, Some(time + 4 * MINUTE), "{period:?}");
     }
 }
 

@@ -1,6 +1,7 @@
 //! What an operator sees and does.
 
 mod health;
+mod jobs;
 mod looking;
 mod moving;
 mod quiet;

@@ -2,8 +2,7 @@
 
 use std::fs;
 use std::future::pending;
-use std::process::Command;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use distlock::settings::LockOptions;
 use distlock::{LockClient, LockGuard, LockKey};
@@ -19,22 +18,22 @@ const HALF_AN_HOUR: Duration = Duration::from_mins(30);
 const DOWN: &str = "\x1b[B";
 
 /// A service in this process, whose callers run on a thread of their own.
-struct Service {
+pub(crate) struct Service {
     // Dropped before the runtime.
     guards: Vec<LockGuard>,
-    locks: LockClient,
-    runtime: Runtime,
+    pub(crate) locks: LockClient,
+    pub(crate) runtime: Runtime,
 }
 
 impl Service {
-    fn start(url: &str, name: &str) -> Self {
+    pub(crate) fn start(url: &str, name: &str) -> Self {
         let mut runtime = tokio::runtime::Builder::new_multi_thread();
         let runtime = runtime.worker_threads(1).enable_all().build().unwrap();
         let builder = testkit::patient(url).instance(name).wait(HALF_AN_HOUR).lease(HALF_AN_HOUR);
         Self { guards: Vec::new(), locks: runtime.block_on(builder.connect()).unwrap(), runtime }
     }
 
-    fn hold(&mut self, key: &str, options: LockOptions) {
+    pub(crate) fn hold(&mut self, key: &str, options: LockOptions) {
         let request = self.locks.lock(LockKey::verbatim(key.to_owned())).options(options);
         self.guards.push(self.runtime.block_on(request.acquire()).unwrap());
     }
@@ -69,7 +68,7 @@ impl Drop for Frozen {
     }
 }
 
-fn said(place: &Place, words: &str) -> String {
+pub(crate) fn said(place: &Place, words: &str) -> String {
     let output = output(&mut place.distlock(words));
     assert_eq!(output.status.code(), Some(0), "{words}: {}", text(&output.stderr));
     text(&output.stdout)
@@ -274,7 +273,7 @@ fn ls_takes_a_pattern_and_inspect_says_that_it_does_not() {
     assert!(text(&inspected.stderr).contains("not a pattern"), "{inspected:?}");
 }
 
-fn json(place: &Place, words: &str) -> Value {
+pub(crate) fn json(place: &Place, words: &str) -> Value {
     serde_json::from_str(said(place, words).lines().next().unwrap_or("null")).unwrap()
 }
 
@@ -312,45 +311,20 @@ fn leader_is_called_so_and_its_standby_is_no_waiter() {
 }
 
 #[test]
-fn claim_names_its_tick_and_says_nothing_of_the_run() {
+fn hold_whose_key_was_deleted_is_not_renewed_while_its_command_runs() {
     let place = Place::alone();
-    let web = Service::start(&place.server.url(), "web-1");
-    let tick = SystemTime::now() + Duration::from_secs(1);
-    let job = web.locks.job(LockKey::literal("tidy")).at(tick).max_lateness(HALF_AN_HOUR);
-    web.runtime.spawn(job.run(|_| pending::<()>()));
-    until("it is claimed", || json(&place, "ls --json tidy:")["state"] == "resting");
-    let key = json(&place, "ls --json tidy:")["key"].as_str().unwrap().to_owned();
+    let _run = Running::start(&mut place.run("--lease 10m", "echo > up; exec sleep 600"));
+    place.wait_for("up");
+    let terminal = Terminal::open(&place);
+    terminal.enter("distlock watch");
+    terminal.wait_for("1 held");
 
-    let shown = said(&place, &format!("inspect {key}"));
+    place.server.run::<()>(&["DEL", &place.key]);
 
-    let seconds = format!("@{}", &key["tidy:".len()..key.len() - 3]);
-    let date = output(Command::new("date").args(["-u", "-d", &seconds, "+%FT%T"]));
-    let claim = format!("web-1 claimed the tick {}", text(&date.stdout).trim());
-    assert!(shown.contains(&claim) && !shown.contains("has released"), "{shown}");
-
-    // The claim of an instance that died before it could mark the key as resting.
-    let unmarked = "web-9/d13acf4aa62f84f50000539765015a96";
-    place.server.run::<()>(&["SET", &key, unmarked, "EX", "600"]);
-    let shown = said(&place, &format!("inspect {key}"));
-    assert!(shown.starts_with("resting: web-9 claimed the tick"), "{shown}");
-}
-
-#[test]
-fn keys_of_a_tick_say_whether_it_is_done() {
-    let place = Place::alone();
-    let web = Service::start(&place.server.url(), "web-1");
-    let job = web.locks.job(LockKey::literal("tidy")).at(SystemTime::now());
-    // Until the tick is done, it has only its claim.
-    web.runtime.block_on(job.run_once(|_| async { Err::<(), _>("no database") })).unwrap();
-    until("it is claimed", || json(&place, "ls --json tidy:")["tick"] == "begun, not done");
-    let claim = json(&place, "ls --json tidy:")["key"].as_str().unwrap().to_owned();
-    assert!(said(&place, "ls").contains("web-1 (tick begun, not done)"));
-
-    web.runtime.block_on(job.until_done(HALF_AN_HOUR).run_once(|_| async {})).unwrap();
-
-    until("both keys say so", || said(&place, "ls").matches("web-1 (tick done)").count() == 2);
-    let shown = said(&place, &format!("inspect {claim}"));
-    assert!(shown.contains("of the job tidy, which is done."), "{shown}");
+    terminal.wait_for("still works under this lock");
+    for words in ["ls", "inspect K"] {
+        until(words, || said(&place, words).contains("NOT RENEWED"));
+    }
 }
 
 #[test]

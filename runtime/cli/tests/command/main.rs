@@ -11,6 +11,7 @@ mod doctor_postgres;
 mod doctor_redis;
 mod generate;
 mod interface;
+mod jobs;
 mod kit;
 mod look;
 mod outages;

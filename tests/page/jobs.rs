@@ -1,0 +1,63 @@
+//! In a browser: each job is one row, and its marks have none.
+
+use std::future::pending;
+use std::time::{Duration, SystemTime};
+
+use distlock::{LockKey, lock_key};
+use testkit::eventually;
+
+use crate::in_browser::two_clients;
+use crate::operating::{open, text};
+use crate::{PATIENCE, page_of};
+
+const HOUR: Duration = Duration::from_hours(1);
+const ROWS: &str = "[...document.querySelectorAll('tr.job .key')].map(it => it.innerText).join()";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn undone_job_is_a_problem_above_sixty_finished_ones_and_is_found_by_key_and_state() {
+    let [here, elsewhere] = two_clients();
+    let job =
+        |key: String, tick| elsewhere.job(LockKey::verbatim(key)).at(tick).__clock(move || tick);
+    for number in 0..60 {
+        job(format!("a{number}"), SystemTime::now()).run_once(async |_| ()).await.unwrap();
+    }
+    let failing = job("invoices".into(), SystemTime::now() - 2 * HOUR).until_done(HOUR);
+    failing.run_once(async |_| Err::<(), _>("no database")).await.unwrap();
+    let _held = elsewhere.lock(lock_key!("stock")).acquire().await.unwrap();
+
+    let mut browser = open(page_of(&here), 1).await;
+
+    browser.wait_for(&format!("{ROWS}.startsWith('invoices,a0,')"));
+    assert_eq!(text(&mut browser, "problems"), "1 problem");
+    assert!(text(&mut browser, "jobs").contains("done by web-2:17"));
+    assert_eq!(browser.value("element('locks').getBoundingClientRect().top < innerHeight"), true);
+    assert_eq!(browser.value("[...jobGroups.values()].some(it => !it.stop.hidden)"), false);
+    for (typed, found) in [("undone", "invoices"), ("a59", "a59")] {
+        browser.value(&format!("element('search').value = '{typed}'; search()"));
+        browser.wait_for(&format!("{ROWS} === '{found}'"));
+    }
+    assert!(browser.problems().is_empty(), "{:?}", browser.problems());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn question_says_whether_a_stopped_tick_runs_again() {
+    let [here, elsewhere] = two_clients();
+    let job = |key| {
+        elsewhere.job(LockKey::literal(key)).at(SystemTime::now()).lease(Duration::from_secs(30))
+    };
+    tokio::spawn(job("repeated").until_done(HOUR).run(|_| pending::<()>()));
+    let plain = tokio::spawn(job("plain").run(|_| pending::<()>()));
+    let mut browser = open(page_of(&here), 0).await;
+
+    for (key, sentence) in [("repeated", "will run again"), ("plain", "will not run again")] {
+        let button = format!("document.querySelector('button[aria-label=\"Stop run of {key}\"]')");
+        browser.wait_for(&format!("{button}?.checkVisibility() === true"));
+        browser.value(&format!("element('unlock').close(); {button}.click()"));
+        let question = text(&mut browser, "unlock");
+        assert!(question.contains(sentence), "{question}");
+    }
+    browser.value("element('confirm').click()");
+
+    eventually("the run has stopped", PATIENCE, async || plain.is_finished()).await;
+    assert!(browser.problems().is_empty(), "{:?}", browser.problems());
+}
