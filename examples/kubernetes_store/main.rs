@@ -46,7 +46,7 @@ async fn main() -> Result<(), BoxError> {
         let leases = leases(&path).await?;
         // This task ends with the `LockClient`.
         tokio::spawn(cleanup::every_minute(leases.clone()));
-        Ok(LeaseStore(leases))
+        Ok(LeaseStore::new(leases))
     };
 
     check_store(open.clone()).await?;
