@@ -3,11 +3,16 @@
 use std::error::Error;
 use std::future::pending;
 use std::io;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::SeqCst;
 
+use distlock::store::{BoxError, PermanentError};
 use distlock::{LockClient, LockError, LockErrorKind, distributed_lock};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::gated::{Gate, client_behind};
 use crate::mock::{Fault, Server};
 use crate::paused::paused;
 use crate::{key, ms, secs};
@@ -47,6 +52,43 @@ fn permanent_error_fails_immediately_and_is_no_outage() {
         assert_eq!(source_of(&error), Some(io::ErrorKind::NotFound), "{error}");
         assert!(start.elapsed() < secs(1));
     });
+}
+
+/// Fails each request with its function's error, once the password is revoked.
+struct Login(AtomicBool, fn(PermanentError) -> BoxError);
+
+impl Gate for Login {
+    async fn pass(&self) -> Result<impl Send, BoxError> {
+        if self.0.load(SeqCst) {
+            Err(self.1(PermanentError::new("wrong password")))
+        } else {
+            Ok(())
+        }
+    }
+}
+
+#[test]
+fn permanent_error_is_no_outage_inside_any_wrapper() {
+    #[derive(Debug, thiserror::Error)]
+    #[error(transparent)]
+    struct Transparent(PermanentError);
+
+    let wrappers: [fn(PermanentError) -> BoxError; 3] = [
+        |error| anyhow::Error::from(error).into(),
+        |error| anyhow::Error::from(error).context("cannot sign in").into(),
+        |error| Transparent(error).into(),
+    ];
+    for wrap in wrappers {
+        paused(async {
+            let login = Arc::new(Login(false.into(), wrap));
+            let locks = client_behind(&login, Server::healthy().store()).await;
+            login.0.store(true, SeqCst);
+
+            let error = runs_in_an_outage(&locks).await.unwrap_err();
+
+            assert_eq!(error.to_string().matches("wrong password").count(), 1, "{error}");
+        });
+    }
 }
 
 #[test]

@@ -3,11 +3,14 @@
 
 mod check;
 mod faults;
+mod gated;
 mod jobs;
 mod late_takes;
 mod mock;
 mod opening;
+mod operating;
 mod paused;
+mod recovery;
 mod sweep;
 mod threads;
 

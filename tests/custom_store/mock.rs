@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::{ms, secs};
 
-/// How the author has written the store. The first four are correct.
+/// How the author has written the store. The first five are correct.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Design {
     Exact,
@@ -24,8 +24,12 @@ pub(crate) enum Design {
     OwnClocksWithMargin,
     /// Reads and writes in two steps, inside a transaction that locks the table.
     Transactions,
+    /// Returns an error for a time that 32 bits of milliseconds cannot hold.
+    RefusesLongTimes,
 
     ClockRoundedDown,
+    CutsOwners,
+    DollarNamesAField,
     IgnoresCase,
     IgnoresKeep,
     LeaseRoundedDown,
@@ -41,6 +45,9 @@ pub(crate) enum Design {
     SecondsAsMilliseconds,
     TakeAlwaysSucceeds,
     TakeInTwoSteps,
+    TakeOverInTwoSteps,
+    TimesInI32,
+    TimesInU32,
     TokensFromZero,
     TokensGoWithRecord,
 }
@@ -172,6 +179,8 @@ impl Server {
             Design::MillisecondsAsSeconds => now + milliseconds * 1_000,
             Design::OwnClocksWithMargin => now + milliseconds + SKEW,
             Design::SecondsAsMilliseconds => now + time.as_secs(),
+            Design::TimesInI32 => now.saturating_add_signed((milliseconds as i32).into()),
+            Design::TimesInU32 => now + u64::from(milliseconds as u32),
             Design::WholeSeconds => (now + milliseconds).next_multiple_of(1_000),
             _ => now + milliseconds,
         }
@@ -320,10 +329,20 @@ impl Mock {
 
 impl LockStore for Mock {
     async fn take(&self, key: &str, owner: &str, lease: Duration) -> Result<bool, BoxError> {
-        let (design, owner) = (self.server.design, owner.to_owned());
+        let design = self.server.design;
+        let owner = match design {
+            Design::CutsOwners => owner.chars().take(64).collect(),
+            Design::DollarNamesAField if owner.starts_with('$') => String::new(),
+            Design::RefusesLongTimes if lease.as_millis() >= 1 << 31 => {
+                return Err(PermanentError::new("the time is too long").into());
+            }
+            _ => owner.to_owned(),
+        };
+        let has_ended_record = self.server.tables().records.get(key).is_some_and(|it| it.1 > 0);
         self.write_if(
             ("take", key),
-            design == Design::TakeInTwoSteps,
+            design == Design::TakeInTwoSteps
+                || design == Design::TakeOverInTwoSteps && has_ended_record,
             move |holder| holder.is_none() || design == Design::TakeAlwaysSucceeds,
             move |server, record, now| *record = (owner.clone(), server.end(now, lease)),
         )

@@ -8,15 +8,18 @@
 //! 10 means that a call costs the same in both. A ratio far above 10 means that calls search through each
 //! other's state. `WORD` selects the loads whose name contains it. The rig starts Redis, and needs Linux.
 
+use std::collections::HashMap;
 use std::env;
 use std::future::pending;
 use std::time::Duration;
 
 use distlock::settings::LockClientBuilder;
+use distlock::store::{BoxError, LockStore};
 use distlock::{LockClient, LockGuard, LockKey, LockRequest};
 use futures_util::{FutureExt, StreamExt, stream};
 use rustix::time::{ClockId, clock_gettime};
 use testkit::{RedisServer, server_folder};
+use tokio::sync::Mutex;
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::task::{JoinSet, unconstrained, yield_now};
 use tokio::time::{sleep, timeout};
@@ -36,6 +39,7 @@ async fn main() {
         dropped_functions(&format!("file://{}", server_folder().path().display()), calls / 4).await
     })
     .await;
+    compare("dropped guards on a user's store", dropped_guards).await;
     compare("queue whose callers have one timeout", queue_with_one_timeout).await;
 }
 
@@ -46,6 +50,17 @@ async fn compare(name: &str, load: impl AsyncFn(u32) -> f64) {
         let (few, many) = (load(calls).await, load(10 * calls).await);
         println!("{name:<52}{few:>8.2}{many:>8.2}{:>8.1}", many / few);
     }
+}
+
+async fn dropped_guards(calls: u32) -> f64 {
+    // With the default `response_timeout`, whose timers run while the releases queue for the connection.
+    let builder = LockClient::builder().store(async || Ok(SlowStore::default()));
+    let locks = builder.wait(LONG).lease(LONG).connect().await.expect("it opens");
+    let guards = hold(&locks, calls).await;
+    let start = cpu_seconds();
+    drop(guards);
+    shut_down(&locks).await;
+    cpu_seconds() - start
 }
 
 async fn full_semaphore(calls: u32) -> f64 {
@@ -160,6 +175,30 @@ async fn hold(locks: &LockClient, keys: u32) -> Vec<LockGuard> {
 async fn release(guards: Vec<LockGuard>) {
     let releases = stream::iter(guards).map(LockGuard::release).buffer_unordered(CONCURRENT);
     releases.for_each(|outcome| async { outcome.expect("no lock is lost") }).await;
+}
+
+/// A store with one connection, on which a release takes a millisecond. It has the owner of each key.
+#[derive(Default)]
+struct SlowStore(Mutex<HashMap<String, String>>);
+
+impl LockStore for SlowStore {
+    async fn take(&self, key: &str, owner: &str, _: Duration) -> Result<bool, BoxError> {
+        Ok(self.0.lock().await.entry(key.to_owned()).or_insert_with(|| owner.to_owned()) == owner)
+    }
+
+    async fn renew(&self, _: &str, _: &str, _: Duration) -> Result<bool, BoxError> {
+        Ok(true)
+    }
+
+    async fn release(&self, key: &str, _: &str, _: Duration) -> Result<bool, BoxError> {
+        let mut owners = self.0.lock().await;
+        sleep(Duration::from_millis(1)).await;
+        Ok(owners.remove(key).is_some())
+    }
+
+    async fn holder(&self, key: &str) -> Result<Option<(String, Duration)>, BoxError> {
+        Ok(self.0.lock().await.get(key).map(|owner| (owner.clone(), LONG)))
+    }
 }
 
 /// The CPU time of all threads of this process.

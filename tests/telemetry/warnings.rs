@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use distlock::settings::Release;
+use distlock::store::{BoxError, LockStore};
 use distlock::{LockClient, LockKey};
 use testkit::{Imitation, Proxy, RedisServer, eventually, unique_key};
 
@@ -216,6 +217,48 @@ async fn refused_release_is_logged_with_the_error_of_the_store() {
     eventually("it is told", Duration::from_secs(20), async || !about(&key).is_empty()).await;
     let told = about(&key);
     assert!(told[0].contains("refused a release") && told[0].contains("bad lua"), "{told:?}");
+}
+
+/// A store of the user's own, whose connection breaks during the first release after the self-test.
+struct BreaksOnce(std::sync::Mutex<Option<(String, String)>>, std::sync::atomic::AtomicBool);
+
+impl LockStore for BreaksOnce {
+    async fn take(&self, key: &str, owner: &str, _: Duration) -> Result<bool, BoxError> {
+        Ok(self.0.lock().unwrap().get_or_insert_with(|| (key.into(), owner.into())).1 == owner)
+    }
+
+    async fn renew(&self, _: &str, _: &str, _: Duration) -> Result<bool, BoxError> {
+        Ok(true)
+    }
+
+    async fn release(&self, key: &str, _: &str, _: Duration) -> Result<bool, BoxError> {
+        if !key.starts_with("distlock:") && !self.1.swap(true, std::sync::atomic::Ordering::SeqCst)
+        {
+            return Err("connection reset".into());
+        }
+        Ok(self.0.lock().unwrap().take().is_some())
+    }
+
+    async fn holder(&self, _: &str) -> Result<Option<(String, Duration)>, BoxError> {
+        Ok(self.0.lock().unwrap().clone().map(|(_, owner)| (owner, Duration::from_secs(9))))
+    }
+}
+
+#[tokio::test]
+async fn release_on_a_broken_connection_of_a_users_store_is_logged_as_unanswered() {
+    if testkit::ran_in_own_process() {
+        return;
+    }
+    drop(warnings());
+    let (key, open) = (unique_key("broken"), async || Ok(BreaksOnce(None.into(), false.into())));
+    let client =
+        LockClient::builder().store(open).wait(Duration::from_mins(1)).connect().await.unwrap();
+
+    client.lock(LockKey::literal(key.clone())).run(async |_| ()).await.unwrap();
+
+    eventually("it is told", Duration::from_secs(20), async || !about(&key).is_empty()).await;
+    let told = about(&key);
+    assert!(told[0].contains("release got no answer") && told[0].contains("reset"), "{told:?}");
 }
 
 /// The thread is blocked, so the driver cannot notice the expiry before the guard is dropped.
