@@ -192,7 +192,8 @@ fn a_copied_migration_leaves_the_tool_its_history_and_its_role() {
     );
     query(&url, &format!("SET ROLE locks; {files}"));
 
-    let end = documented("SET LOCAL ROLE");
+    let mut docs_of_migrate = include_str!("../../../client/mod.rs").split('`');
+    let end = docs_of_migrate.find(|code| code.starts_with("SET LOCAL ROLE")).unwrap();
     query(
         &url.replace("postgres@", "tool@"),
         &format!(
