@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use distlock::LockClient;
+use distlock::settings::LockClientBuilder;
 use distlock::store::{BoxError, LockStore};
 
 use crate::mock::Mock;
@@ -16,9 +17,13 @@ pub(crate) trait Gate: Send + Sync + 'static {
 struct Gated<G>(Arc<G>, Mock);
 
 pub(crate) async fn client_behind(gate: &Arc<impl Gate>, store: Mock) -> LockClient {
+    builder_behind(gate, store).connect().await.unwrap()
+}
+
+pub(crate) fn builder_behind(gate: &Arc<impl Gate>, store: Mock) -> LockClientBuilder {
     let gate = Arc::clone(gate);
     let make = async move || Ok(Gated(Arc::clone(&gate), store.clone()));
-    LockClient::builder().store(make).connect().await.unwrap()
+    LockClient::builder().store(make)
 }
 
 impl<G: Gate> LockStore for Gated<G> {

@@ -12,7 +12,7 @@ use futures_util::future::join_all;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::gated::{Gate, client_behind};
+use crate::gated::{Gate, builder_behind, client_behind};
 use crate::mock::{Server, reset};
 use crate::paused::{paused, paused_with_seed};
 use crate::{key, ms, secs};
@@ -36,7 +36,7 @@ impl Gate for Pool {
 }
 
 #[test]
-fn store_recovers_if_each_step_of_connecting_fits_the_connect_timeout() {
+fn store_recovers_if_each_step_of_connecting_fits_the_response_timeout() {
     for steps in [vec![ms(350); 4], vec![ms(900); 2], vec![ms(900); 6]] {
         paused(async {
             let pool = Arc::new(Pool { is_closed: false.into(), steps: steps.clone() });
@@ -77,7 +77,10 @@ fn outage_of_up_to_six_seconds_loses_no_lock_on_a_store_with_one_connection() {
                 let begins = Instant::now() + secs(5) + ms(seed * 167);
                 let outage = begins..begins + secs(length);
                 let gate = Arc::new(Connection { turn: Semaphore::new(1), outage });
-                let locks = client_behind(&gate, Server::healthy().store()).await;
+                // As for a closure that is slow to make the store.
+                let builder =
+                    builder_behind(&gate, Server::healthy().store()).connect_timeout(secs(10));
+                let locks = builder.connect().await.unwrap();
                 locks.lock(key("k")).run(|_| sleep(secs(40))).await.is_err()
             })
         };
