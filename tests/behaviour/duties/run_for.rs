@@ -98,3 +98,18 @@ async fn instant_that_is_no_tick_is_refused() {
         assert!(error.to_string().contains("ticks_after"), "{error}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn repaired_tick_stays_done_while_its_claim_lasts_although_the_period_has_shrunk() {
+    let night = Night::new(SECOND);
+    night.set_database_down(true);
+    let daily = night.start(0, SETTINGS[1]);
+    night.until(7 * HOUR).await;
+    daily.stop().await;
+    let hourly = night.job(&night.store.client()).every(HOUR);
+    assert_eq!(hourly.run_for(midnight(), async |_| ()).await.unwrap(), TickOutcome::Done);
+
+    night.until(DAY + 20 * HOUR).await;
+
+    assert_eq!(hourly.run_for(midnight(), async |_| ()).await.unwrap(), TickOutcome::Elsewhere);
+}

@@ -6,7 +6,7 @@
 use std::future::Future;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use super::runner::Runner;
+use super::runner::{Runner, TickKey};
 use super::schedule::StartWindow;
 use super::tick::{Tick, TickOutcome};
 use crate::duty::work::WorkOutput;
@@ -27,9 +27,13 @@ where
         Err(error) => return runner.report_skip(window, error.into()),
     };
     let from_now = StartWindow { tick: runner.now(), ..window };
-    let taking = runner.retry(from_now, |left| runner.lock_unless_done(window, left));
-    let lock = match runner.locks.until_drain(taking).await.unwrap_or_else(|it| Err(it.into())) {
-        Ok(lock) => lock,
+    let taking = runner.retry(from_now, |left| async move {
+        let lock = runner.lock_unless_done(window, left).await?;
+        Ok((lock, runner.time_left_of(TickKey::Claim, window).await?))
+    });
+    let taken = runner.locks.until_drain(taking).await.unwrap_or_else(|it| Err(it.into()));
+    let (lock, claim) = match taken {
+        Ok(taken) => taken,
         Err(skip) => return runner.report_skip(window, skip),
     };
     admission.got_lock();
@@ -39,7 +43,9 @@ where
     let outcome = runner.work_under(&lock, open, work).await;
     let outcome = outcome.or_else(|skip| runner.report_skip(window, skip));
     if is_due && matches!(outcome, Ok(TickOutcome::Done)) {
-        runner.mark_done(window).await;
+        // Another schedule may have set the claim. If the mark ended first, the tick would look undone again.
+        let kept_for = window.kept_for.max(claim.unwrap_or_default());
+        runner.mark_done(StartWindow { kept_for, ..window }).await;
     }
     // Only `strict` makes this fail, with a loss that is logged and counted as any other.
     let _ = lock.release().await;
