@@ -27,6 +27,7 @@ async fn undone_job_is_a_problem_above_sixty_finished_ones_and_is_found_by_key_a
 
     let mut browser = open(page_of(&here), 1).await;
 
+    browser.resize(1280);
     browser.wait_for(&format!("{ROWS}.startsWith('invoices,a0,')"));
     assert_eq!(text(&mut browser, "problems"), "1 problem");
     assert!(text(&mut browser, "jobs").contains("done by web-2:17"));
