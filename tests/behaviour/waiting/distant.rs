@@ -9,25 +9,36 @@ use crate::common::{LONG, LockText, literal, ms};
 
 const LATENCY: Duration = ms(50);
 
+/// Longer than any test here. On a busy machine, a renewal can queue for seconds behind the requests for
+/// other keys.
+const LEASE: Duration = Duration::from_mins(5);
+
 /// A connected client, whose replies take at least `LATENCY`.
 async fn distant(server: &StoreServer) -> (LockClient, Vec<Proxy>) {
     let proxies: Vec<_> = server.addresses().into_iter().map(Proxy::blind).collect();
     let addresses: Vec<_> = proxies.iter().map(Proxy::address).collect();
-    let client = patient(server.url_by(&addresses)).wait(LONG).connect().await.unwrap();
+    let mut url = server.url_by(&addresses);
+    // On ZooKeeper, the session timeout takes the place of the lease.
+    if matches!(server, StoreServer::Zookeeper(_)) {
+        url += &format!("?session={}s", LEASE.as_secs());
+    }
+    let client = patient(url).wait(LONG).lease(LEASE).connect().await.unwrap();
     client.migrate().await.unwrap();
     client.on("warm").run(|_| async {}).await.unwrap();
     proxies.iter().for_each(|proxy| proxy.delay_replies(LATENCY));
     (client, proxies)
 }
 
-/// One by one, they would need longer than the `wait`.
+/// One by one, they would need longer than the `wait`. The latency is high so that the `wait` can be long:
+/// on a busy machine, the servers alone need many seconds for 200 keys.
 async fn many_free_keys_are_acquired_together(store: &str) {
     let server = StoreServer::start(store).unwrap();
     let (client, proxies) = distant(&server).await;
-    proxies.iter().for_each(|proxy| proxy.delay_replies(ms(100)));
+    let latency = ms(500);
+    proxies.iter().for_each(|proxy| proxy.delay_replies(latency));
     let keys = (0..200).map(|number| literal(&format!("item:{number}")));
 
-    client.lock_all(keys).wait(ms(19_000)).run(|_| async {}).await.unwrap();
+    client.lock_all(keys).wait(latency * 190).run(|_| async {}).await.unwrap();
 }
 
 macro_rules! on {
