@@ -113,19 +113,25 @@ impl Gate for RateLimit {
 
 #[test]
 fn store_with_a_rate_limit_serves_all_calls_soon_after_an_outage() {
-    // A limit for each whole second, and a token bucket.
-    for (step, keys) in [(secs(1), 5), (ms(10), 5), (ms(10), u64::MAX)] {
+    let (per_second, token_bucket, all_different) = (secs(1), ms(10), u64::MAX);
+    // Each call takes two requests, so 20 calls a second use 40 % of the limit. The last case is the worst
+    // one, and uses the fifth that the docs of `LockStore` advise.
+    for (step, keys, rate) in [
+        (per_second, 5, 20),
+        (token_bucket, 5, 20),
+        (token_bucket, all_different, 20),
+        (per_second, all_different, 10),
+    ] {
         paused(async {
             let start = Instant::now();
             let outage = start + secs(5)..start + secs(15);
             let limit = RateLimit { outage: outage.clone(), step, left: Mutex::new((start, 100)) };
             let locks = client_behind(&Arc::new(limit), Server::healthy().store()).await;
 
-            // Each call takes two requests, so these use 40 % of the limit.
-            let calls = (0..20 * 100).map(|number| {
+            let calls = (0..rate * 100).map(|number| {
                 let request = locks.lock(key(&format!("k{}", number % keys)));
                 tokio::spawn(async move {
-                    sleep_until(start + ms(50 * number)).await;
+                    sleep_until(start + ms(1_000 * number / rate)).await;
                     request.run(async |_| ()).await.is_err().then(Instant::now)
                 })
             });
