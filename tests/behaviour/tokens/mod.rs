@@ -2,4 +2,5 @@
 
 mod fencing;
 mod fencing_several;
+mod routes;
 mod token_scale;

@@ -88,24 +88,6 @@ async fn uuid_of_only_digits_locks_its_spelling_with_hyphens() {
     }
 }
 
-testkit::on_every_store! {
-    tokens_rise_across_the_spellings_of_one_id,
-}
-
-async fn tokens_rise_across_the_spellings_of_one_id(store: testkit::Store) {
-    let (template, locks) = (format!("{}:<id>", unique_key("layer")), connected(&store).await);
-    let token = async |held: HeldLock| held.fencing_token().await.unwrap().get().to_string();
-    let layer = LockLayer::new(&locks, template).fencing().wait(LONG);
-    let app = Router::new().route("/{id}", on_post(token).route_layer(layer));
-
-    let mut tokens = Vec::<u64>::new();
-    for id in ["/7", "/7", "/007", "/07", "/7", "/007"] {
-        tokens.push(ask(&app, post(id)).await.text().parse().unwrap());
-    }
-
-    assert!(tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
-}
-
 #[tokio::test(start_paused = true)]
 async fn token_of_a_padded_id_is_above_that_of_the_holder_that_it_waited_for() {
     let (store, tokens) = (testkit::Store::memory(), Arc::new(Mutex::new(Vec::new())));
