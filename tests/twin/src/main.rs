@@ -52,7 +52,7 @@ fn play(area: &str, seeds: u64, chances: &Range<u64>) -> Result<ExitCode, Box<dy
         process::exit(101);
     }));
     for service in SERVICES {
-        let ways = service.ways();
+        let ways = service.ways.split_whitespace();
         let scenarios = ways.flat_map(|way| TROUBLES.map(|trouble| (way, trouble)));
         let programs = scenarios.flat_map(|(way, trouble)| {
             (0..seeds).map(move |seed| Program::draw(service.name, way, trouble, seed))

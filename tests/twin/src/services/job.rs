@@ -22,7 +22,6 @@ pub(super) fn start(it: &Instance) {
         return start_single_ticks(&job, program, number);
     }
     let job = job.every(program.period);
-    #[cfg(feature = "since-0-4")]
     if program.is("until-done") {
         return job.until_done(program.period).spawn(work);
     } else if program.is("spawn") {

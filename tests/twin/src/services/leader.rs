@@ -15,10 +15,10 @@ use crate::work::write;
 pub(super) fn start(it: Instance) {
     let (program, leader) = (it.program, it.locks.leader(LockKey::literal("leader:relay")));
     let work = move |term| relay(it.clone(), term);
-    match program.is("spawn") {
-        #[cfg(feature = "since-0-4")]
-        true => leader.spawn(work),
-        _ => drop(tokio::spawn(leader.run(work))),
+    if program.is("spawn") {
+        leader.spawn(work);
+    } else {
+        tokio::spawn(leader.run(work));
     }
 }
 

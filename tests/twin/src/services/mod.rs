@@ -19,19 +19,11 @@ pub(crate) struct Service {
     pub(crate) name: &'static str,
     pub(crate) serve: Serve,
     /// The ways in which the service is written, with spaces between them.
-    ways: &'static str,
+    pub(crate) ways: &'static str,
 }
 
 /// Runs the service on one instance, until its load ends or the instance closes.
 pub(crate) type Serve = fn(Instance) -> BoxFuture<'static, ()>;
-
-impl Service {
-    /// The ways that this build of the library can play.
-    pub(crate) fn ways(&self) -> impl Iterator<Item = &'static str> {
-        let is_new = |way: &str| way.split('+').any(|word| SINCE_0_4.contains(&word));
-        self.ways.split_whitespace().filter(move |way| cfg!(feature = "since-0-4") || !is_new(way))
-    }
-}
 
 pub(crate) const SERVICES: &[Service] = &[
     Service {
@@ -83,5 +75,3 @@ pub(crate) const SERVICES: &[Service] = &[
         ways: "plain leave finish+leave large stall expect buffered",
     },
 ];
-
-const SINCE_0_4: [&str; 3] = ["own-store", "spawn", "until-done"];

@@ -1,7 +1,6 @@
 //! All that surrounds the library in a run: its clock, its random numbers, the network and the stores.
 
 mod network;
-#[cfg(feature = "since-0-4")]
 mod own_store;
 mod redis;
 
@@ -26,17 +25,16 @@ struct Surroundings;
 pub(crate) fn start(program: Program, chance: u64) {
     network::start(program, chance);
     redis::start();
-    #[cfg(feature = "since-0-4")]
     own_store::lose_data();
     set_world(Some(Rc::new(Surroundings)));
 }
 
 /// A `LockClient` with the default settings, for the store of `program`.
 pub(crate) fn client(program: &Program) -> LockClient {
-    let builder = match program.is("own-store") {
-        #[cfg(feature = "since-0-4")]
-        true => LockClient::builder().store(async || Ok(own_store::OwnStore)),
-        _ => LockClient::builder().url("redis://simulated:6379/"),
+    let builder = if program.is("own-store") {
+        LockClient::builder().store(async || Ok(own_store::OwnStore))
+    } else {
+        LockClient::builder().url("redis://simulated:6379/")
     };
     builder.build().expect("the settings are valid")
 }
@@ -54,7 +52,6 @@ pub(crate) fn refuse_writes(time: Duration) {
 
 pub(crate) fn lose_data() {
     redis::lose_data();
-    #[cfg(feature = "since-0-4")]
     own_store::lose_data();
 }
 
@@ -65,10 +62,7 @@ pub(crate) fn requests() -> usize {
 
 /// How many keys the stores have.
 pub(crate) fn keys() -> usize {
-    let keys = redis::keys();
-    #[cfg(feature = "since-0-4")]
-    let keys = keys + own_store::keys();
-    keys
+    redis::keys() + own_store::keys()
 }
 
 impl World for Surroundings {
