@@ -14,24 +14,27 @@ async fn run(server: &RedisServer, words: &[&str]) {
     command.arg(&words[1..]).exec_async(&mut server.connection().await).await.unwrap();
 }
 
-/// Makes two clients compete, so that they open their connections. Then kills the connections and
-/// repeats.
+/// Makes each of two clients wait for the other, so that both open all their connections. Then kills the
+/// connections and repeats.
 async fn use_both_connections(server: &RedisServer, url: &str) {
     let build = || LockClient::builder().url(url).wait(Duration::from_secs(20)).build().unwrap();
     let clients = [build(), build()];
     let key = unique_key("warned");
     let lock = |client: &LockClient| client.lock(LockKey::literal(key.clone()));
     for _ in 0..2 {
-        let guard = lock(&clients[0]).acquire().await.unwrap();
-        let waiter = tokio::spawn(lock(&clients[1]).acquire());
-        let queue = format!("distlock:{{{key}}}:queue");
-        let mut connection = server.connection().await;
-        eventually("the other one waits", Duration::from_secs(20), async || {
-            redis::cmd("ZCARD").arg(&queue).query_async::<u8>(&mut connection).await.unwrap() == 1
-        })
-        .await;
-        guard.release().await.unwrap();
-        waiter.await.unwrap().unwrap().release().await.unwrap();
+        for (holder, waiter) in [(0, 1), (1, 0)] {
+            let guard = lock(&clients[holder]).acquire().await.unwrap();
+            let waiter = tokio::spawn(lock(&clients[waiter]).acquire());
+            let queue = format!("distlock:{{{key}}}:queue");
+            let mut connection = server.connection().await;
+            eventually("the other one waits", Duration::from_secs(20), async || {
+                redis::cmd("ZCARD").arg(&queue).query_async::<u8>(&mut connection).await.unwrap()
+                    == 1
+            })
+            .await;
+            guard.release().await.unwrap();
+            waiter.await.unwrap().unwrap().release().await.unwrap();
+        }
         run(server, &["CLIENT", "KILL", "TYPE", "normal"]).await;
         run(server, &["CLIENT", "KILL", "TYPE", "pubsub"]).await;
     }
@@ -121,9 +124,8 @@ async fn missing_channel_is_logged_once_for_each_client() {
     let rights = ["ACL", "SETUSER", "deaf", "on", ">secret", "~*", "resetchannels", "+@all"];
     run(&server, &rights).await;
     use_both_connections(&server, &server.url().replace("//", "//deaf:secret@")).await;
-    // Only the client that waited had to subscribe.
     let told = about("so waiters poll");
-    assert_eq!(told.len(), 1, "{told:?}");
+    assert_eq!(told.len(), 2, "{told:?}");
     assert!(told[0].contains("distlock:*"), "{told:?}");
 }
 
