@@ -3,7 +3,8 @@
 use std::cell::RefCell;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
-use std::{array, fs};
+use std::time::{Duration, Instant};
+use std::{array, fs, thread};
 
 use rustix::process::{Pid, Signal, kill_process};
 use testkit::{Etcd, PostgresServer, ZookeeperServer, free_port, postgres_query};
@@ -109,9 +110,12 @@ impl Replicated {
             (Kind::Pause, _) => self.resume()?,
             _ => self.peers.cut_off(None),
         }
-        // A member that rejoins forces elections, which can leave etcd without a leader for seconds.
-        if let Servers::Etcd(etcd, runtime) = &self.servers {
-            runtime.block_on(etcd.answers(at));
+        // Elections can leave a store without a leader for seconds. That time is the fault's, and not a part
+        // of the clients' recovery.
+        match &self.servers {
+            Servers::Etcd(etcd, runtime) => runtime.block_on(etcd.answers(at)),
+            Servers::Zookeeper(servers) => wait_until_all_serve(servers)?,
+            Servers::Postgres(_) => {}
         }
         Ok(())
     }
@@ -202,6 +206,23 @@ fn start_zookeeper(peers: &Peers) -> [ZookeeperServer; 3] {
         format!("initLimit=6\nsyncLimit=3\n{}", lines.collect::<String>())
     });
     ZookeeperServer::start_together(&settings, &[])
+}
+
+fn wait_until_all_serve(servers: &[ZookeeperServer; 3]) -> Result<()> {
+    let deadline = Instant::now() + Duration::from_mins(2);
+    loop {
+        // A server that gives no answer does not serve.
+        let reports = servers.each_ref().map(|server| server.ask("mntr").unwrap_or_default());
+        let count =
+            |line| reports.iter().flat_map(|it| it.lines()).filter(|it| *it == line).count();
+        // A server that was paused still reports its former role, so both sides must agree.
+        if count("zk_server_state\tfollower") == 2 && count("zk_synced_followers\t2") == 1 {
+            return Ok(());
+        } else if Instant::now() > deadline {
+            return Err("ZooKeeper has no leader with two followers after two minutes".into());
+        }
+        thread::sleep(Duration::from_millis(100));
+    }
 }
 
 fn signal(process: u32, signal: Signal) -> Result<()> {
