@@ -8,6 +8,7 @@ mod connection;
 mod in_flight;
 mod losses;
 mod network;
+mod outages;
 mod redis_server;
 mod releases;
 mod renewals;

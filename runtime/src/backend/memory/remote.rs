@@ -1,8 +1,8 @@
 //! A memory store behind a simulated network, with connections and a driver as on Redis.
 
-use std::fmt;
 use std::sync::{Arc, Weak, mpsc};
 use std::time::Duration;
+use std::{fmt, io};
 
 use futures_util::FutureExt;
 use uuid::Uuid;
@@ -100,7 +100,10 @@ impl RemoteChannel {
         let execute = Box::new(move || drop(reply.send(request.now_or_never())));
         Box::pin(async move {
             let answered = line.send(name, owners, execute).await;
-            answered.map_err(|error| StoreError::unavailable(error.to_string()))?;
+            answered.map_err(|error| match error.kind() {
+                io::ErrorKind::TimedOut => StoreError::timed_out(error.to_string()),
+                _ => StoreError::unavailable(error.to_string()),
+            })?;
             replies.try_recv().ok().flatten().expect("a request is executed before its reply")
         })
     }
