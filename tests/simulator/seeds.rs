@@ -165,6 +165,34 @@ fn hand_over_of_a_lock_that_was_freed_by_force_may_fail_the_waiter() {
     assert!(run.play().breach.is_none(), "{}", run.explain());
 }
 
+/// In these runs, an acquire arrives 14 to 19 s after its owner's release, and its lock stays for over 12 s.
+#[test]
+fn lock_of_a_late_acquire_may_stay_for_as_long_as_it_was_late() {
+    for run in [
+        Run::new(2_897_269_867, StoreKind::Redis),
+        Run::new(2_897_280_356, StoreKind::Memory),
+        Run::new(2_897_319_016, StoreKind::Memory),
+    ] {
+        assert!(run.play().breach.is_none(), "{}", run.explain());
+    }
+}
+
+/// In this run, a slow store answers earlier requests for 6 s after its connection has lost the last one.
+#[test]
+fn lost_request_may_time_out_only_after_the_replies_to_earlier_ones() {
+    let run = Run::new(2_897_258_126, StoreKind::Memory);
+
+    assert!(run.play().breach.is_none(), "{}", run.explain());
+}
+
+/// In this run, a process freezes between the end of a connection and the failure of a request on it.
+#[test]
+fn freeze_of_the_process_is_no_outage_of_the_store() {
+    let run = Run::new(2_897_266_054, StoreKind::Memory);
+
+    assert!(run.play().breach.is_none(), "{}", run.explain());
+}
+
 #[test]
 fn a_seed_repeats_exactly_also_on_another_thread() {
     for store in [StoreKind::Memory, StoreKind::Redis] {
