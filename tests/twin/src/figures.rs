@@ -36,6 +36,11 @@ pub(crate) fn is_better_if_higher(figure: &str) -> bool {
     figure.starts_with("served")
 }
 
+/// Whether `figure` counts damage to a service's data.
+pub(crate) fn is_harm(figure: &str) -> bool {
+    ["overlaps", "overtaken", "torn", "doubled"].contains(&figure)
+}
+
 pub(crate) fn is_time(figure: &str) -> bool {
     figure.ends_with("_ms")
 }

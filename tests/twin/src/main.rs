@@ -5,7 +5,7 @@
 //! - `play AREA SEEDS FIRST_CHANCE CHANCES` prints a line of figures for each run of the scenarios that begin
 //!   with `AREA`. With `TRACE` set, it also prints each request.
 //! - `compare OLD NEW ACCEPTED` reads two such outputs. It fails if a scenario has become worse, unless the
-//!   file `ACCEPTED` lists that change.
+//!   file `ACCEPTED` lists that change, with a ceiling that it keeps to.
 
 mod accepted;
 mod compare;
@@ -16,6 +16,7 @@ mod program;
 mod services;
 mod table;
 mod time;
+mod verdict;
 mod work;
 mod world;
 
@@ -28,6 +29,7 @@ use crate::accepted::Accepted;
 use crate::program::{Program, TROUBLES};
 use crate::services::SERVICES;
 use crate::table::Table;
+use crate::verdict::Verdict;
 
 fn main() -> Result<ExitCode, Box<dyn Error>> {
     let words = Vec::from_iter(env::args().skip(1));
@@ -86,14 +88,8 @@ fn report(old: &Table, new: &Table, accepted: &Accepted) -> ExitCode {
             continue;
         };
         for change in compare::changes_for_the_worse(programs, new_programs) {
-            let verdict = if scenario.starts_with(UNSTEADY) {
-                "unsteady"
-            } else if accepted.lists(scenario, change.figure) {
-                "accepted"
-            } else {
-                is_worse = true;
-                "WORSE"
-            };
+            let verdict = Verdict::of(scenario, &change, accepted);
+            is_worse |= verdict.fails();
             println!("{verdict} {scenario} {change}");
         }
         *if is_worse { &mut failed } else { &mut passed } += 1;
@@ -101,6 +97,3 @@ fn report(old: &Table, new: &Table, accepted: &Accepted) -> ExitCode {
     println!("twin: {passed} passed, {failed} failed");
     if failed == 0 && passed > 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
-
-/// Whether a worker with a tight timeout recovers is a matter of luck, so its changes are only printed.
-const UNSTEADY: &str = "worker/tight/";

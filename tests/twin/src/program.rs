@@ -46,7 +46,7 @@ impl Program {
         // Any three seeds in a row have each distance and each period, and nine have each pair of them.
         let one_way = [1, 10, 90][number as usize % 3];
         let period = [900, 60, 1][(number + number / 3) as usize % 3];
-        Self {
+        let program = Self {
             service,
             way,
             trouble,
@@ -60,7 +60,12 @@ impl Program {
             gap: pick(&mut rng, [2, 4, 10]),
             outage: ms(pick(&mut rng, [500, 3_000, 15_000])),
             is_silent: rng.bool(),
+        };
+        if program.is("one-connection") {
+            // One connection matters when a request hangs on it, in an outage that a lease barely outlasts.
+            return Self { outage: ms(rng.u64(4_000..8_000)), is_silent: true, ..program };
         }
+        program
     }
 
     pub(crate) fn scenario(&self) -> String {

@@ -29,7 +29,8 @@ pub(crate) const SERVICES: &[Service] = &[
     Service {
         name: "shop",
         serve: |it| shop::serve(it).boxed(),
-        ways: "plain try hang-up timeout finish retry mixed guard plain+own-store hang-up+own-store",
+        ways: "plain try hang-up timeout finish retry mixed guard plain+own-store hang-up+own-store \
+               plain+one-connection",
     },
     Service {
         name: "worker",
@@ -61,7 +62,8 @@ pub(crate) const SERVICES: &[Service] = &[
     Service {
         name: "leader",
         serve: |it| async { leader::start(it) }.boxed(),
-        ways: "steady failing locking deaf spawn steady+own-store",
+        ways: "steady failing locking deaf spawn steady+own-store \
+               steady+one-connection locking+one-connection",
     },
     Service { name: "hand-over", serve: |it| hand_over::serve(it).boxed(), ways: "plain put-back" },
     Service {

@@ -1,4 +1,5 @@
-//! Buyers who each make one sale under a lock. In most ways, some of them hang up.
+//! Buyers who each make one sale under a lock. In most ways, some of them hang up. One sale in twenty
+//! is slow, and takes up to four times the usual length.
 
 use std::time::Duration;
 
@@ -16,6 +17,9 @@ pub(super) async fn serve(it: Instance) {
 
 async fn buy(mut it: Instance) {
     let (program, key, mut time) = (it.program, it.draw_key(), it.draw_work());
+    if it.rng.u32(..20) == 0 {
+        time = program.work * it.rng.u32(150..400) / 100;
+    }
     let mut patience = it.draw_patience(!program.is("plain") && !program.is("try"));
     if program.is("timeout") {
         patience = program.work * 3 + program.one_way * 6;

@@ -16,6 +16,7 @@ use distlock::LockClient;
 use futures_util::future::BoxFuture;
 
 use self::network::network;
+use self::own_store::OwnStore;
 use crate::program::Program;
 use crate::time::{now, seconds};
 
@@ -32,7 +33,9 @@ pub(crate) fn start(program: Program, chance: u64) {
 /// A `LockClient` with the default settings, for the store of `program`.
 pub(crate) fn client(program: &Program) -> LockClient {
     let builder = if program.is("own-store") {
-        LockClient::builder().store(async || Ok(own_store::OwnStore))
+        LockClient::builder().store(async || Ok(OwnStore::with_pool()))
+    } else if program.is("one-connection") {
+        LockClient::builder().store(async || Ok(OwnStore::with_one_connection()))
     } else {
         LockClient::builder().url("redis://simulated:6379/")
     };

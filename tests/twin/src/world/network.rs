@@ -65,6 +65,10 @@ impl Network {
         !self.program.is_silent && now() < self.down_until
     }
 
+    pub(super) fn is_silent(&self) -> bool {
+        self.program.is_silent && now() < self.down_until
+    }
+
     pub(super) fn refuses_writes(&self) -> bool {
         now() < self.refuses_writes_until
     }

@@ -2,15 +2,20 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::future::pending;
 use std::time::Duration;
 
 use distlock::store::{BoxError, LockStore};
+use tokio::sync::Mutex;
 use tokio::time::sleep_until;
 
 use super::network::{Network, network};
 use crate::time::now;
 
-pub(super) struct OwnStore;
+pub(super) struct OwnStore {
+    /// The connection that all requests share, one at a time. `None` for a pool that never runs out.
+    only_connection: Option<Mutex<()>>,
+}
 
 /// The owner and the end of each key.
 type Records = BTreeMap<String, (String, Duration)>;
@@ -23,9 +28,37 @@ pub(super) fn keys() -> usize {
     records(|records| records.len())
 }
 
+impl OwnStore {
+    pub(super) fn with_pool() -> Self {
+        Self { only_connection: None }
+    }
+
+    pub(super) fn with_one_connection() -> Self {
+        Self { only_connection: Some(Mutex::default()) }
+    }
+
+    /// Waits for a connection, and runs `statement` on it.
+    async fn request<T>(
+        &self,
+        method: &str,
+        key: &str,
+        statement: impl FnOnce(&mut Records) -> T,
+    ) -> Result<T, BoxError> {
+        let Some(connection) = &self.only_connection else {
+            return send(method, key, statement).await;
+        };
+        let _turn = connection.lock().await;
+        if network(|it| it.is_silent()) {
+            // The request is lost, and keeps the connection until the library drops it.
+            pending::<()>().await;
+        }
+        send(method, key, statement).await
+    }
+}
+
 impl LockStore for OwnStore {
     async fn take(&self, key: &str, owner: &str, lease: Duration) -> Result<bool, BoxError> {
-        request("take", key, |records| {
+        self.request("take", key, |records| {
             let is_free = !records.contains_key(key);
             records.entry(key.to_owned()).or_insert_with(|| (owner.to_owned(), now() + lease));
             is_free
@@ -34,26 +67,29 @@ impl LockStore for OwnStore {
     }
 
     async fn renew(&self, key: &str, owner: &str, lease: Duration) -> Result<bool, BoxError> {
-        request("renew", key, |it| move_end(it, key, owner, |end| end.max(now() + lease))).await
+        self.request("renew", key, |it| move_end(it, key, owner, |end| end.max(now() + lease)))
+            .await
     }
 
     async fn release(&self, key: &str, owner: &str, keep: Duration) -> Result<bool, BoxError> {
-        request("release", key, |it| move_end(it, key, owner, |_| now() + keep)).await
+        self.request("release", key, |it| move_end(it, key, owner, |_| now() + keep)).await
     }
 
     async fn holder(&self, key: &str) -> Result<Option<(String, Duration)>, BoxError> {
-        request("holder", key, |it| it.get(key).map(|(owner, end)| (owner.clone(), *end - now())))
-            .await
+        self.request("holder", key, |it| {
+            it.get(key).map(|(owner, end)| (owner.clone(), *end - now()))
+        })
+        .await
     }
 
     async fn next_token(&self, key: &str) -> Result<Option<u64>, BoxError> {
         // This request has been counted, so the count is higher than at each earlier one.
-        request("next_token", key, |_| Some(network(|it| it.requests) as u64)).await
+        self.request("next_token", key, |_| Some(network(|it| it.requests) as u64)).await
     }
 }
 
 /// Runs `statement` in the store, with a delay in each direction.
-async fn request<T>(
+async fn send<T>(
     method: &str,
     key: &str,
     statement: impl FnOnce(&mut Records) -> T,
