@@ -16,6 +16,8 @@ use crate::table::Programs;
 /// A figure that has become worse in one scenario.
 pub(crate) struct Change<'a> {
     pub(crate) figure: &'a str,
+    /// Whether the sign test has found it. Otherwise it rests on a gross change in one program.
+    pub(crate) is_widespread: bool,
     worse: usize,
     better: usize,
     /// The program that has changed most.
@@ -57,8 +59,10 @@ fn change<'a>(figure: &'a str, old: &'a Programs, new: &'a Programs) -> Option<C
     }
     let (count, lead) = (worse.len(), worse.len().saturating_sub(better));
     let example = worse.into_iter().max_by(|a, b| a.size().total_cmp(&b.size()))?;
-    (has_gross || lead * lead >= 2 * (count + better)).then_some(Change {
+    let is_widespread = lead * lead >= 2 * (count + better);
+    (has_gross || is_widespread).then_some(Change {
         figure,
+        is_widespread,
         worse: count,
         better,
         example,
@@ -112,7 +116,7 @@ impl Example<'_> {
 
 impl fmt::Display for Change<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { figure, worse, better, example: Example { program, was, is } } = self;
+        let Self { figure, worse, better, example: Example { program, was, is }, .. } = self;
         write!(f, "{figure}: {worse} worse, {better} better; {was} -> {is} in {program}")
     }
 }

@@ -8,6 +8,8 @@ use crate::compare::Change;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     Accepted,
+    /// Only a gross change in one program shows it, so the script `run` checks it with more chances.
+    Gross,
     /// The change is listed as accepted, but it is greater than this ceiling.
     OverCeiling(u32),
     /// Luck decides this figure, so the change is only printed.
@@ -21,12 +23,13 @@ impl Verdict {
             _ if scenario.starts_with(UNSTEADY) && change.figure != "overlaps" => Self::Unsteady,
             Some(ceiling) if change.size() <= f64::from(ceiling) => Self::Accepted,
             Some(ceiling) => Self::OverCeiling(ceiling),
-            None => Self::Worse,
+            None if change.is_widespread => Self::Worse,
+            None => Self::Gross,
         }
     }
 
     pub(crate) fn fails(self) -> bool {
-        matches!(self, Self::OverCeiling(_) | Self::Worse)
+        matches!(self, Self::Gross | Self::OverCeiling(_) | Self::Worse)
     }
 }
 
@@ -35,6 +38,7 @@ impl fmt::Display for Verdict {
         match self {
             Self::Accepted => f.write_str("accepted"),
             Self::OverCeiling(ceiling) => write!(f, "WORSE (its ceiling is {ceiling})"),
+            Self::Gross => f.write_str("GROSS"),
             Self::Unsteady => f.write_str("unsteady"),
             Self::Worse => f.write_str("WORSE"),
         }
@@ -74,7 +78,11 @@ mod tests {
 
     #[test]
     fn change_that_is_not_listed_fails() {
-        assert!(verdict("job/once/calm", "keys", [0; 3], [1; 3]).fails());
+        let everywhere = verdict("job/once/calm", "torn", [0; 3], [1; 3]);
+        let in_one_program = verdict("job/once/calm", "torn", [0; 3], [0, 0, 1]);
+
+        assert_eq!([everywhere, in_one_program], [Verdict::Worse, Verdict::Gross]);
+        assert!(everywhere.fails() && in_one_program.fails());
     }
 
     #[test]
