@@ -10,3 +10,4 @@ mod job;
 mod leader;
 mod refusals;
 mod work;
+mod worker;

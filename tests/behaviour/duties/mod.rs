@@ -1,5 +1,6 @@
 //! Leaders and scheduled jobs.
 
+mod bounds;
 mod changed_schedules;
 mod failed_runs;
 mod lateness;

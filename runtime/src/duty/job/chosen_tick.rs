@@ -3,24 +3,15 @@
 //!
 //! The job's lock and the done mark keep it apart from the scheduled runs.
 
-use std::future::Future;
+use std::future::pending;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use super::runner::{Runner, TickKey};
 use super::schedule::StartWindow;
-use super::tick::{Tick, TickOutcome};
-use crate::duty::work::WorkOutput;
+use super::tick::TickOutcome;
 use crate::error::LockError;
 
-pub(super) async fn run<F, W>(
-    runner: &Runner,
-    instant: SystemTime,
-    work: F,
-) -> Result<TickOutcome, LockError>
-where
-    F: FnOnce(Tick) -> W,
-    W: Future<Output: WorkOutput>,
-{
+pub(super) async fn run(runner: &Runner, instant: SystemTime) -> Result<TickOutcome, LockError> {
     let window = window_at(runner, instant)?;
     let mut admission = match runner.locks.admit_tick() {
         Ok(admission) => admission,
@@ -40,7 +31,7 @@ where
     // A run that has begun before its tick must not take the place of the scheduled one.
     let is_due = window.tick <= runner.now();
     let open = StartWindow { max_lateness: Duration::MAX, ..window };
-    let outcome = runner.work_under(&lock, open, work).await;
+    let outcome = runner.work_under(&lock, open, pending()).await;
     let outcome = outcome.or_else(|skip| runner.report_skip(window, skip));
     if is_due && matches!(outcome, Ok(TickOutcome::Done)) {
         // Another schedule may have set the claim. If the mark ended first, the tick would look undone again.
