@@ -2,6 +2,7 @@
 
 mod bounds;
 mod changed_schedules;
+mod failed_nodes;
 mod failed_runs;
 mod lateness;
 mod leader;

@@ -13,6 +13,8 @@ use tokio::time::{Instant, sleep, sleep_until};
 use crate::common::{Inside, literal};
 
 pub(super) const KEY: &str = "invoices";
+/// The key of the schedule `every(DAY)`.
+pub(super) const SCHEDULE_KEY: &str = "invoices:d2d6186f:since";
 pub(super) const SECOND: Duration = Duration::from_secs(1);
 pub(super) const MINUTE: Duration = Duration::from_mins(1);
 pub(super) const HOUR: Duration = Duration::from_hours(1);

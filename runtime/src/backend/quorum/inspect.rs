@@ -6,19 +6,51 @@ use super::failures::Failures;
 use super::requests::{Decide, return_early};
 use super::round::Round;
 use super::tally::{had_by_majority, majority};
-use crate::backend::{BoxFuture, Holder, StoreErrorKind, StoreResult, contender_of};
+use crate::backend::{
+    BoxFuture, Holder, MarkCopies, Search, StoreErrorKind, StoreResult, contender_of,
+};
 
 pub(super) fn inspect(round: Round, key: Arc<str>) -> BoxFuture<StoreResult<Option<Holder>>> {
-    return_early(move |mut decide: Decide<Option<Holder>>| async move {
-        let mut failures = Failures::new(round.connections.len());
+    read(round, key, |nodes, seen, _| holder(nodes, seen))
+}
+
+/// A mark lasts for days, and is never renewed. If two of three nodes have it and one of these is down, [`inspect`]
+/// would fail for all that time.
+pub(super) fn inspect_mark(
+    round: Round,
+    key: Arc<str>,
+    search: Search,
+) -> BoxFuture<StoreResult<MarkCopies>> {
+    read(round, key, move |nodes, seen, failed| {
+        let is_complete = seen.len() + failed == nodes;
+        let oldest = seen.iter().flatten().min_by_key(|copy| copy.remaining).cloned();
+        let holder = match holder(nodes, seen) {
+            Some(holder) if is_complete || search == Search::UntilSure => holder,
+            None if is_complete && seen.len() >= majority(nodes) => oldest.clone(),
+            _ => return None,
+        };
+        Some(MarkCopies { holder, oldest })
+    })
+}
+
+/// Asks all nodes for `key`, until `judge` has a result. It is given the number of nodes, their replies so far, and
+/// the number of those that have failed.
+fn read<T: Send + 'static>(
+    round: Round,
+    key: Arc<str>,
+    judge: impl Fn(usize, &[Option<Holder>], usize) -> Option<T> + Send + 'static,
+) -> BoxFuture<StoreResult<T>> {
+    return_early(move |mut decide: Decide<T>| async move {
+        let nodes = round.connections.len();
+        let mut failures = Failures::new(nodes);
         let mut requests = round.ask_all(&key, &mut failures, |channel| channel.inspect(&key));
         let mut seen = Vec::new();
         loop {
             let foreign = failures.count_of(StoreErrorKind::Foreign);
-            if foreign + majority(round.connections.len()) > round.connections.len() {
+            if foreign + majority(nodes) > nodes {
                 decide.decide(Err(failures.error(StoreErrorKind::Foreign)));
-            } else if let Some(holder) = holder(round.connections.len(), &seen) {
-                decide.decide(Ok(holder));
+            } else if let Some(result) = judge(nodes, &seen, failures.count()) {
+                decide.decide(Ok(result));
             }
             let Some((_, reply)) = requests.next().await else { break };
             match reply {

@@ -1,0 +1,94 @@
+//! A job on a quorum runs its ticks, although only some of the nodes have its keys.
+
+use std::time::Duration;
+
+use distlock::jobs::Job;
+use distlock::testing::MemoryStore;
+use testkit::{Store, owner_at};
+use tokio::time::sleep;
+
+use super::nights::{DAY, HOUR, KEY, MIDNIGHT, MINUTE, Night, SCHEDULE_KEY, SECOND};
+
+fn until_done(job: Job) -> Job {
+    job.until_done(6 * HOUR)
+}
+
+fn hourly(job: Job) -> Job {
+    until_done(job.every(HOUR))
+}
+
+fn night_on_quorum() -> (Night, [MemoryStore; 3]) {
+    let nodes = <[MemoryStore; 3]>::default();
+    (Night::on(Store::Quorum(nodes.clone()), SECOND), nodes)
+}
+
+#[tokio::test(start_paused = true)]
+async fn job_catches_up_if_any_node_has_the_key_of_its_schedule() {
+    for (without_key, down) in [(&[0][..], Some(1)), (&[0, 1], None), (&[1, 2], None)] {
+        let (night, nodes) = night_on_quorum();
+        night.deploy_briefly(until_done).await;
+        without_key.iter().for_each(|node| nodes[*node].remove(SCHEDULE_KEY));
+        down.inspect(|node| nodes[*node].go_down());
+
+        // The second instance finds whatever the first one has written.
+        for day in 0..2 {
+            night.until(day * DAY + HOUR).await;
+            let instance = night.start(0, until_done);
+            sleep(MINUTE).await;
+            instance.stop().await;
+        }
+
+        assert_eq!(night.completed(), [Duration::ZERO, DAY], "{without_key:?}, {down:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn key_of_a_schedule_that_only_one_node_has_is_set_again() {
+    let (night, nodes) = night_on_quorum();
+    night.start(0, until_done);
+    night.until(HOUR).await;
+    nodes[..2].iter().for_each(|node| node.remove(SCHEDULE_KEY));
+
+    night.until(3 * HOUR).await;
+
+    assert!(owner_at(&nodes, SCHEDULE_KEY).is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_job_runs_no_past_tick_although_it_starts_while_nodes_are_down() {
+    for down in 1..=3 {
+        let (night, nodes) = night_on_quorum();
+        night.until(50 * MINUTE).await;
+        nodes[..down].iter().for_each(MemoryStore::go_down);
+
+        night.start(0, hourly);
+        sleep(MINUTE).await;
+        nodes.iter().for_each(MemoryStore::come_up);
+        night.until(HOUR + MINUTE).await;
+
+        assert_eq!(night.completed(), [HOUR], "{down}");
+    }
+}
+
+/// Two nodes have the tick's marks, and one of these two is down.
+#[tokio::test(start_paused = true)]
+async fn starting_job_repeats_only_a_failed_tick_although_a_node_with_its_marks_is_down() {
+    for has_failed in [true, false] {
+        let (night, nodes) = night_on_quorum();
+        night.set_database_down(has_failed);
+        let first = night.start(0, hourly);
+        night.until(10 * SECOND).await;
+        first.stop().await;
+        night.set_database_down(false);
+        for end in ["", ":done"] {
+            nodes[0].remove(&format!("{KEY}:{}{end}", MIDNIGHT.as_millis()));
+        }
+        nodes[1].go_down();
+
+        night.until(50 * MINUTE).await;
+        night.start(1, hourly);
+        night.until(HOUR + MINUTE).await;
+
+        assert_eq!(night.completed(), [Duration::ZERO, HOUR], "{has_failed}");
+    }
+}
