@@ -103,7 +103,7 @@ impl Place {
 
     fn of_noted(key: &Arc<str>, note: JobNote) -> Option<Self> {
         match note {
-            JobNote::Schedule => {
+            JobNote::Schedule { .. } => {
                 Some(Self { job: Arc::clone(key), tick: UNIX_EPOCH, role: Role::Schedule })
             }
             JobNote::Tick { .. } => Self::of_tick(key),
