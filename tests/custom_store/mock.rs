@@ -27,6 +27,9 @@ pub(crate) enum Design {
     /// Returns an error for a time that 32 bits of milliseconds cannot hold.
     RefusesLongTimes,
 
+    CapsHolder,
+    CapsKeep,
+    CapsLease,
     ClockRoundedDown,
     CutsOwners,
     DollarNamesAField,
@@ -36,6 +39,7 @@ pub(crate) enum Design {
     MillisecondsAsSeconds,
     NoExpiry,
     OwnClocksWithoutMargin,
+    RefusesLongTimesAsInAnOutage,
     ReleaseForAnyOwner,
     ReleaseInTwoSteps,
     RenewChangesNothing,
@@ -228,6 +232,10 @@ impl Mock {
         self.faults.lock().unwrap().clear();
     }
 
+    fn capped_in(&self, design: Design, time: Duration) -> Duration {
+        if self.server.design == design { time.min(CAP) } else { time }
+    }
+
     fn planted(&self, method: &str, key: &str) -> Option<Fault> {
         let mut faults = self.faults.lock().unwrap();
         let at = faults.iter().position(|it| method.starts_with(it.0) && key.starts_with(it.1))?;
@@ -336,8 +344,12 @@ impl LockStore for Mock {
             Design::RefusesLongTimes if lease.as_millis() >= 1 << 31 => {
                 return Err(PermanentError::new("the time is too long").into());
             }
+            Design::RefusesLongTimesAsInAnOutage if lease > CAP => {
+                return Err("the time is too long".into());
+            }
             _ => owner.to_owned(),
         };
+        let lease = self.capped_in(Design::CapsLease, lease);
         let has_ended_record = self.server.tables().records.get(key).is_some_and(|it| it.1 > 0);
         self.write_if(
             ("take", key),
@@ -369,6 +381,7 @@ impl LockStore for Mock {
     async fn release(&self, key: &str, owner: &str, keep: Duration) -> Result<bool, BoxError> {
         let (design, owner) = (self.server.design, owner.to_owned());
         let keep = if design == Design::IgnoresKeep { secs(0) } else { keep };
+        let keep = self.capped_in(Design::CapsKeep, keep);
         if design == Design::TokensGoWithRecord {
             self.server.tables().tokens.remove(key);
         }
@@ -384,9 +397,10 @@ impl LockStore for Mock {
     }
 
     async fn holder(&self, key: &str) -> Result<Option<(String, Duration)>, BoxError> {
-        self.send("holder", key, |_, tables, key, now| {
+        let longest = self.capped_in(Design::CapsHolder, Duration::MAX);
+        self.send("holder", key, move |_, tables, key, now| {
             let record = tables.records.get(key).filter(|(_, end)| *end > now);
-            record.map(|(owner, end)| (owner.clone(), ms(end - now)))
+            record.map(|(owner, end)| (owner.clone(), ms(end - now).min(longest)))
         })
         .await
     }
@@ -425,6 +439,9 @@ impl LockStore for WithoutTokens {
 pub(crate) fn reset() -> io::Error {
     io::Error::new(io::ErrorKind::ConnectionReset, "connection reset")
 }
+
+/// A day less than a job keeps the key of its schedule.
+const CAP: Duration = Duration::from_hours(104 * 24);
 
 /// By how many milliseconds the processes' clocks differ.
 const SKEW: u64 = 800;
