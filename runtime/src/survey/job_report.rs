@@ -11,12 +11,12 @@ use super::report::{HolderReport, TickState};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum JobState {
-    /// `undone`: the window of `until_done` has ended for a tick, and no run has succeeded. It is the only state
-    /// that counts as a problem. It lasts until [`run_for`](crate::jobs::Job::run_for) repairs the tick, or
+    /// `undone`: the window of `until_done` has ended for a tick that was begun, and no run has succeeded. It is the
+    /// only state that counts as a problem. It lasts until [`run_for`](crate::jobs::Job::run_for) repairs the tick, or
     /// until the store forgets the tick.
     Undone,
     /// `overdue`: the next tick was due at least ten seconds ago, nobody has begun it, and no earlier tick holds
-    /// it up. The store cannot tell whether the job's instances are down, or the job was removed.
+    /// it up. The store cannot tell whether the job's instances were down or late, or the job was removed.
     Overdue,
     /// `unfinished`: no run is in progress, and a tick with `until_done` waits for another attempt.
     Unfinished,

@@ -65,7 +65,7 @@ pub(super) fn judge(
             Some(format!("An instance that is up can try again for another {left}.")),
         )
     } else if let Some(next) = next_tick.filter(|next| was_due(*next + BEGINS_WITHIN)) {
-        let cause = "the job's instances are down, or it was removed or rescheduled";
+        let cause = "the job's instances were down or late, or it was removed or rescheduled";
         (
             JobState::Overdue,
             Some(format!("No instance has begun the tick of {} ago: {cause}.", ago(next))),
