@@ -36,7 +36,7 @@ pub(crate) fn paint(line: &str, state: JobState) -> String {
 /// What becomes of the tick if the run is stopped.
 pub(crate) fn after_stop(job: &JobReport) -> &'static str {
     match job.would_repeat {
-        Some(true) => "The tick will run again.",
+        Some(true) => "The tick will run again if an instance is free for it.",
         Some(false) => "The tick will not run again.",
         None => "The tick runs again only if the job has until_done.",
     }

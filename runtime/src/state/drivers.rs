@@ -39,6 +39,11 @@ impl Drivers {
         }
     }
 
+    /// The runtime of the driver's own thread, while that runs.
+    pub(crate) fn own_runtime(&self) -> Option<Handle> {
+        self.on_own_thread.clone()
+    }
+
     /// Lists a driver on `runtime`. Returns whether it is new, and so has yet to be started.
     pub(super) fn add(&mut self, runtime: runtime::Id) -> bool {
         let is_new = !self.on_runtimes.contains(&runtime);

@@ -40,7 +40,7 @@ pub struct JobReport {
     pub explanation: Option<String>,
     /// The holder of its lock. A [forced unlock](crate::LockClient::force_unlock) of that holder stops the run.
     pub run: Option<HolderReport>,
-    /// Whether the tick would run again if its run were stopped now. `None` if release 0.4.0 has begun that tick.
+    /// Whether the tick could run again if its run were stopped now. `None` if release 0.4.0 has begun that tick.
     pub would_repeat: Option<bool>,
     /// The newest tick that an instance has begun.
     pub last_tick: SystemTime,

@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::future::pending;
+use std::pin::pin;
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -9,8 +10,9 @@ use distlock::jobs::{Job, TickOutcome};
 use distlock::{HeldLock, LockClient, LockErrorKind};
 use futures_util::future::join_all;
 use testkit::{Data, Proxy, RedisServer, Store, on_every_store, patient, unique_key};
+use tokio::runtime;
 use tokio::sync::Notify;
-use tokio::task::block_in_place;
+use tokio::task::{block_in_place, spawn_blocking};
 use tokio::time::{sleep, timeout};
 
 use super::nights::{DAY, HOUR, Instance, KEY, MIDNIGHT, MINUTE, Night, SECOND};
@@ -391,6 +393,50 @@ async fn run_that_blocks_its_thread_beyond_max_hold_is_repeated() {
     drop(unblock);
     assert_eq!(repeat.expect("the tick is repeated").unwrap(), TickOutcome::Done);
     assert_eq!(stuck.await.unwrap().unwrap(), TickOutcome::Failed);
+}
+
+/// The run blocks the only thread of its runtime.
+#[tokio::test]
+async fn run_that_blocks_its_thread_is_repeated_after_an_operator_has_stopped_it() {
+    let (store, key, tick) = (Store::redis(), unique_key("job"), SystemTime::now());
+    let ((unblock, blocked), has_begun) = (mpsc::channel::<()>(), Arc::new(Notify::new()));
+    let (job, begins) = (quick_job(&store.client(), &key, tick), Arc::clone(&has_begun));
+    let stuck = spawn_blocking(move || {
+        let work = async move |_| {
+            begins.notify_one();
+            blocked.recv()
+        };
+        let runtime = runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        runtime.block_on(job.lease(RENEWED).run_once(work))
+    });
+    has_begun.notified().await;
+
+    store.remove(&key).await;
+
+    let standby = quick_job(&store.client(), &key, tick);
+    let repeat = timeout(LONG, standby.run_once(|_| async {})).await;
+    drop(unblock);
+    assert_eq!(repeat.expect("the tick is repeated").unwrap(), TickOutcome::Done);
+    assert_eq!(stuck.await.unwrap().unwrap(), TickOutcome::Failed);
+}
+
+/// A call that is no longer polled stands for a run that blocks its thread.
+#[tokio::test(start_paused = true)]
+async fn attempt_of_a_blocked_run_ends_a_lease_after_the_lock_of_its_job() {
+    let (night, lease) = (Night::new(SECOND), 10 * SECOND);
+    let attempt = format!("{KEY}:{}:attempt", MIDNIGHT.as_millis());
+    let job = until_done(night.job(&night.store.client())).lease(lease);
+    let mut blocked = pin!(job.run_once(|_| pending::<()>()));
+    assert!(timeout(2 * SECOND, &mut blocked).await.is_err());
+    sleep(HOUR).await;
+
+    night.store.remove(KEY).await;
+
+    sleep(lease / 2).await;
+    assert!(night.store.owner_of(&attempt).await.is_some());
+    // The holder notices within another lease.
+    sleep(lease * 3 / 2).await;
+    assert_eq!(night.store.owner_of(&attempt).await, None);
 }
 
 #[tokio::test(start_paused = true)]
