@@ -9,7 +9,7 @@ use distlock::jobs::{Job, LeaderState};
 use distlock::store::{BoxError, LockStore, PermanentError};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::mock::{Design, Fault, Mock, Network, Server};
+use crate::mock::{Design, Fault, Mock, Network, Server, WithoutTokens};
 use crate::paused::paused;
 use crate::{key, ms, secs};
 
@@ -92,6 +92,22 @@ fn spawned_job_and_leader_come_back_after_a_long_rejection_and_ask_rarely_meanwh
         assert_eq!(runs.ticks(), [0, 600].map(secs));
         assert!(matches!(watch.state(), LeaderState::Leading { .. }));
         assert!((1..=60).contains(&tries), "{tries} tries of the two in a minute");
+    });
+}
+
+/// Unlike a server's settings, the program's code cannot be mended while it runs.
+#[test]
+fn spawned_leader_ends_on_a_store_without_tokens() {
+    paused(async {
+        let store = Server::healthy().store();
+        let open = async move || Ok(WithoutTokens(store.clone()));
+        let locks = LockClient::builder().store(open).build().unwrap();
+
+        locks.leader(key("leader")).spawn(async |_| ());
+        sleep(secs(10)).await;
+
+        let error = locks.shutdown(secs(5)).await.unwrap_err();
+        assert!(error.to_string().contains("implement LockStore::next_token"), "{error}");
     });
 }
 

@@ -3,11 +3,11 @@
 
 use std::collections::BTreeSet;
 use std::future::{pending, ready};
-use std::time::SystemTime;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use distlock::{LockClient, LockError, LockErrorKind};
 use testkit::{RedisServer, Store, eventually, patient};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 
 use super::nights::DAY;
@@ -143,6 +143,29 @@ async fn jobs_and_leaders_begin_when_the_store_accepts_their_client_at_last() {
         all_run(told).await;
         locks.shutdown(LONG).await.unwrap();
     }
+}
+
+/// The job looks at the tick's last refusal again when its window has ended, and finds the client connected.
+#[tokio::test]
+async fn job_goes_on_if_its_server_is_accepted_between_a_refusal_and_the_end_of_the_tick() {
+    let evicts = ["--maxmemory", "1gb", "--maxmemory-policy", "allkeys-lru"];
+    let server = RedisServer::with_arguments(&evicts);
+    let locks = patient(server.url()).build().unwrap();
+    let (set_time, time) = watch::channel(UNIX_EPOCH + DAY);
+    let (tell, mut told) = mpsc::unbounded_channel();
+    let job = locks.job(literal("plain")).every(DAY).__clock(move || *time.borrow());
+    job.spawn(move |tick| ready(tell.send(tick.instant())));
+    let is_refused = async || locks.stats().locks.iter().any(|lock| lock.failed > 0);
+    eventually("its claim is refused", LONG, is_refused).await;
+
+    server.run::<()>(&["CONFIG", "SET", "maxmemory-policy", "noeviction"]);
+    let is_accepted = async || locks.holder(literal("other")).await.is_ok();
+    eventually("the server is accepted", LONG, is_accepted).await;
+    set_time.send_replace(UNIX_EPOCH + 2 * DAY);
+
+    while timeout(LONG, told.recv()).await.unwrap().expect("the job goes on") < *set_time.borrow() {
+    }
+    locks.shutdown(LONG).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
