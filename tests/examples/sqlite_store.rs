@@ -35,10 +35,19 @@ async fn tokens_rise_although_the_file_was_lost() {
 
 #[tokio::test]
 async fn missing_table_is_no_outage() {
+    change_is_no_outage("DROP TABLE locks").await;
+}
+
+#[tokio::test]
+async fn wrong_statement_is_no_outage() {
+    change_is_no_outage("ALTER TABLE locks RENAME ends TO expires").await;
+}
+
+async fn change_is_no_outage(sql: &str) {
     let folder = TempDir::new().unwrap();
     let path = folder.path().join("locks.db");
     let locks = connect(path.clone()).await;
-    rusqlite::Connection::open(path).unwrap().execute("DROP TABLE locks", []).unwrap();
+    rusqlite::Connection::open(path).unwrap().execute(sql, []).unwrap();
 
     let error = locks.lock(LockKey::literal("k")).try_acquire().await.unwrap_err();
 
