@@ -37,7 +37,7 @@ pub(super) fn run_on(
 ) -> Option<BoxFuture<()>> {
     let left_at = LEFT_AT.try_with(|at| *at).unwrap_or_else(|_| Instant::now());
     let time = lease.checked_sub(left_at.elapsed()).filter(|left| !left.is_zero())?;
-    let missed = OptionFuture::from(call.arrival().map(Arrival::missed));
+    let missed = OptionFuture::from(call.arrival().map(|arrival| arrival.missed(lease)));
     let work = LEFT_AT.scope(left_at, async move {
         tokio::select! {
             biased;

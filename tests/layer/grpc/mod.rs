@@ -2,6 +2,7 @@
 
 mod abandoned;
 pub(crate) mod calls;
+mod cancelled_imports;
 pub(crate) mod page;
 pub(crate) mod streams;
 mod uploads;
