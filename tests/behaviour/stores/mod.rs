@@ -25,6 +25,7 @@ mod replica_acks;
 mod replicas;
 mod sentinel;
 mod sentinel_epochs;
+mod sentinel_refusals;
 mod sentinel_silence;
 mod server;
 #[cfg(all(feature = "mysql", feature = "postgres"))]
