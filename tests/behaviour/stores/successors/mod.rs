@@ -4,6 +4,7 @@
 mod failovers;
 mod planned;
 mod restarts;
+mod without_info;
 
 use distlock::{LockClient, LockGuard};
 use futures_util::future::join_all;

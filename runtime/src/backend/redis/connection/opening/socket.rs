@@ -5,6 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -39,6 +40,9 @@ pub(crate) struct Sockets {
     /// Each `address` at which TCP has connected. It shows whether an attempt that fails has reached
     /// the server. The attempts at all addresses of a host share this set.
     pub(crate) tcp_connected: Arc<Mutex<HashSet<SocketAddr>>>,
+    /// Set if an address has refused the socket for requests. The attempts at all addresses share this flag too.
+    /// Relaxed: they run in one task.
+    pub(crate) was_refused: Arc<AtomicBool>,
     pub(crate) abandoned: Arc<AbandonedSockets>,
 }
 
