@@ -1,13 +1,18 @@
 //! A job on a quorum runs its ticks, although only some of the nodes have its keys.
 
-use std::time::Duration;
+use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
 
+use distlock::LockClient;
 use distlock::jobs::Job;
 use distlock::testing::MemoryStore;
-use testkit::{Store, owner_at};
-use tokio::time::sleep;
+use redis::AsyncTypedCommands;
+use testkit::{RedisServer, Store, eventually, owner_at, patient};
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
 
 use super::nights::{DAY, HOUR, KEY, MIDNIGHT, MINUTE, Night, SCHEDULE_KEY, SECOND};
+use crate::common::{LONG, literal};
 
 fn until_done(job: Job) -> Job {
     job.until_done(6 * HOUR)
@@ -40,6 +45,36 @@ async fn job_catches_up_if_any_node_has_the_key_of_its_schedule() {
 
         assert_eq!(night.completed(), [Duration::ZERO, DAY], "{without_key:?}, {down:?}");
     }
+}
+
+/// The client would wait for the frozen node for longer than the test does.
+#[tokio::test]
+async fn frozen_redis_node_does_not_delay_a_job_that_catches_up() {
+    let nodes = [(); 3].map(|()| RedisServer::start());
+    let addresses = nodes.each_ref().map(|node| node.address().to_string());
+    let client = || patient(format!("redlock://{}", addresses.join(","))).response_timeout(HOUR);
+    let job_at = |locks: &LockClient, time: Duration| {
+        until_done(locks.job(literal(KEY)).every(DAY)).__clock(move || UNIX_EPOCH + time)
+    };
+    let earlier = client().connect().await.unwrap();
+    job_at(&earlier, MIDNIGHT - HOUR).spawn(async |_| {});
+    for node in &nodes {
+        let has_key = async || node.connection().await.exists(SCHEDULE_KEY).await.unwrap();
+        eventually("the node has the schedule's key", LONG, has_key).await;
+        let left = i64::try_from((15 * 7 * DAY - 2 * HOUR).as_secs()).unwrap();
+        node.connection().await.expire(SCHEDULE_KEY, left).await.unwrap();
+    }
+    let (locks, has_run) = (client().connect().await.unwrap(), Arc::new(Notify::new()));
+    locks.holder(literal(KEY)).await.unwrap();
+    nodes[2].pause();
+
+    let runs = Arc::clone(&has_run);
+    job_at(&locks, MIDNIGHT + HOUR).spawn(move |_| {
+        runs.notify_one();
+        async {}
+    });
+
+    timeout(LONG, has_run.notified()).await.expect("the missed tick runs");
 }
 
 #[tokio::test(start_paused = true)]

@@ -29,7 +29,7 @@ pub(super) fn inspect_mark(
             None if is_complete && seen.len() >= majority(nodes) => oldest.clone(),
             _ => return None,
         };
-        Some(MarkCopies { holder, oldest })
+        Some(MarkCopies { holder, oldest, is_complete })
     })
 }
 
