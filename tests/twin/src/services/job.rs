@@ -9,14 +9,16 @@ use tokio::time::sleep_until;
 use crate::figures::add;
 use crate::instance::Instance;
 use crate::program::Program;
-use crate::time::{EPOCH, at, now, wall};
+use crate::time::{EPOCH, at, now, seconds, wall};
 use crate::work::{database, write};
 
 /// The job goes on in its task, until the instance shuts down.
 pub(super) fn start(it: &Instance) {
     let Instance { program, number, .. } = *it;
     let job = it.locks.job(LockKey::literal("jobs:report"));
-    let job = job.__clock(move || wall() + program.period - program.first_tick());
+    // The failing instance makes each first attempt. If luck chose that instance, it would decide the figures too.
+    let lag = seconds((program.is("one-fails") && number != FAILING).into());
+    let job = job.__clock(move || wall() + program.period - program.first_tick() - lag);
     let work = move |tick| report(program, number, tick);
     if program.is("at") || program.is("once") {
         return start_single_ticks(&job, program, number);
@@ -58,9 +60,12 @@ async fn report(program: Program, instance: u64, tick: Tick) -> Result<(), &'sta
     add("doubled", is_finished || !is_first && !program.is("until-done"));
     write(0, at(due), if program.is("slow") { program.period * 6 / 5 } else { program.work }).await;
     let is_bad_tick = is_first && due.as_secs() / program.period.as_secs() % 3 == 1;
-    if program.is("failing") && is_bad_tick || program.is("one-fails") && instance == 1 {
+    if program.is("failing") && is_bad_tick || program.is("one-fails") && instance == FAILING {
         return Err("the work has failed");
     }
     add("served", database(|it| it.finished_ticks.insert(due)));
     Ok(())
 }
+
+/// The instance whose work always fails in the way `one-fails`.
+const FAILING: u64 = 1;
