@@ -26,7 +26,6 @@ fn one_client_recovers_from_a_burst() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 fn fleet_on_a_quorum_recovers_from_a_burst() {
     expect_recovery(Sale { kilobits: 10_000, clients: 20, rate: 500, burst: 3_000, ..CALM });
 }

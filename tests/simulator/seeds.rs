@@ -22,19 +22,16 @@ fn no_rule_is_broken_on_redis() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 fn no_rule_is_broken_on_the_memory_store_with_more_seeds() {
     expect_no_breach(StoreKind::Memory, 40..400);
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 fn no_rule_is_broken_on_redis_with_more_seeds() {
     expect_no_breach(StoreKind::Redis, 20..200);
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 fn every_call_is_served_that_the_store_has_capacity_for() {
     let mut required = 0;
     for outcome in (0..100).map(Liveness::check) {
@@ -50,7 +47,6 @@ fn load_is_served_again_after_a_burst_or_a_stall() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 fn load_is_served_again_after_a_burst_or_a_stall_with_more_seeds() {
     expect_recovery(4..40);
 }
@@ -71,7 +67,6 @@ fn fleet_keeps_its_locks_when_the_server_stalls() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 fn fleet_of_100_clients_keeps_its_locks() {
     expect_no_loss(Interruption::ProxyRestart, &[(100, 64), (100, 5)]);
     expect_no_loss(Interruption::Failover, &[(100, 64)]);
@@ -91,14 +86,12 @@ fn liveness_survives_a_failed_waiter() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 fn liveness_survives_a_failed_waiter_with_more_seeds() {
     expect_short_delays(16..100);
 }
 
 /// Each of these seeds has a lease of ten minutes or an hour.
 #[test]
-#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 fn no_rule_is_broken_with_long_leases() {
     for store in [StoreKind::Memory, StoreKind::Redis] {
         for run in (403..1_000).step_by(10).map(|seed| Run::new(seed, store)) {

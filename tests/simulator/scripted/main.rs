@@ -1,6 +1,6 @@
 //! The real client in paused time, under faults that each test chooses.
 //!
-//! The simulator draws its faults at random, so its few quick seeds miss a mistake that needs a certain
+//! The simulator draws its faults at random, so its few fixed seeds miss a mistake that needs a certain
 //! fault at a certain request. Here, `sweep` tries each fault at each request of common calls, and the
 //! other modules set up the rarer cases one by one.
 
