@@ -304,6 +304,7 @@ async fn sibling_calls_take_turns_on_a_permit_and_run_concurrently_under_a_read_
         let branch = || {
             client.on(&key).options(options.clone()).wait(LONG).run(|_| async {
                 let _visit = inside.enter();
+                eventually("all that fit are inside", LONG, async || inside.most() >= most).await;
                 sleep(ms(20)).await;
             })
         };
