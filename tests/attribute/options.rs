@@ -91,6 +91,16 @@ async fn without_a_client_the_default_one_is_used() {
     assert_eq!(on_the_default_client(3).await.unwrap_err().kind(), LockErrorKind::NotInstalled);
 }
 
+#[tokio::test]
+async fn error_in_a_spawned_task_says_why_the_scope_has_no_effect() {
+    let spawning = async { tokio::spawn(on_the_default_client(3)).await.unwrap() };
+
+    let error = LockClient::in_memory().scope_default(spawning).await.unwrap_err().to_string();
+
+    assert!(error.contains("`scope_default` does not reach spawned tasks"), "{error}");
+    assert!(error.contains("middleware"), "{error}");
+}
+
 struct Shop {
     locks: Arc<LockClient>,
     name: String,
