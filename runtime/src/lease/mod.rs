@@ -4,6 +4,8 @@
 //! All atomics of a hold are here. The deadline only ever grows while the hold lives, and the
 //! first end is final: a hold that was lost or released never becomes valid again.
 
+pub(crate) mod fate;
+
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
@@ -12,6 +14,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::sync::futures::OwnedNotified;
 
+use self::fate::FateCell;
 use crate::backend::{Lock, Occupant, StoreError};
 use crate::error::{LockError, LockErrorKind};
 use crate::protocol::hold::{HoldState, Loss};
@@ -49,6 +52,7 @@ pub(crate) struct Lease {
     ///
     /// Relaxed, since no other memory is read by it, and only one swap can find it unset.
     is_loss_counted: AtomicBool,
+    fate: FateCell,
     /// The fencing token. Zero while the hold has none.
     ///
     /// AcqRel on the one transition away from zero: the first token counts for the whole hold.
@@ -110,6 +114,7 @@ impl Lease {
             is_asked_to_wind_up: AtomicBool::new(false),
             has_asked_whether_to_stop: AtomicBool::new(false),
             is_loss_counted: AtomicBool::new(false),
+            fate: FateCell::new(),
             token: AtomicU64::new(token.unwrap_or(0)),
             limit: AtomicU64::new(hold.limit().as_nanos()),
             stays_until: AtomicU64::new(hold.min_hold_end().as_nanos()),
@@ -184,6 +189,12 @@ impl Lease {
     /// Returns true only to its first caller, which must then count the loss in the metrics.
     pub(crate) fn mark_loss_counted(&self) -> bool {
         !self.is_loss_counted.swap(true, Ordering::Relaxed)
+    }
+
+    /// What a loss means for the function that took the lock.
+    #[inline]
+    pub(crate) fn fate(&self) -> &FateCell {
+        &self.fate
     }
 
     pub(crate) fn tell_to_stop(&self) {
