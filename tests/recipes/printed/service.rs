@@ -13,7 +13,7 @@ pub fn with_layers(routes: Router, timeout: Duration) -> Router {
 
 #[derive(Debug)]
 pub enum Error {
-    /// The database refused the write for this SKU. That is not "sold out": a retry may succeed.
+    /// The database refused the write for this id. A retry may succeed.
     Refused(i64),
     Other(Box<dyn std::error::Error + Send + Sync>),
 }
@@ -27,8 +27,8 @@ impl<E: std::error::Error + Send + Sync + 'static> From<E> for Error {
 impl IntoResponse for Error {
     fn into_response(self) -> Response {
         match self {
-            Self::Refused(sku_id) => {
-                tracing::warn!(sku_id, "write refused: another writer has changed the row");
+            Self::Refused(id) => {
+                tracing::warn!(id, "write refused: another writer has changed the row");
                 (StatusCode::SERVICE_UNAVAILABLE, [("retry-after", "1")]).into_response()
             }
             Self::Other(error) => match error.downcast::<LockError>() {
