@@ -177,14 +177,14 @@ impl Case {
     pub(super) fn failure(&self, round: Round, panic: &(dyn Any + Send)) -> String {
         let text = panic.downcast_ref::<String>().map(String::as_str);
         let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("a panic");
-        let advice = match round {
-            _ if !self.have_returned => PANICKED,
-            _ if self.stops[0] == Stop::Ended => ALONE,
-            Round::NoFault => NO_FAULT,
-            Round::LossUnnoticed => UNNOTICED,
-            Round::BodyStopped => STOPPED,
+        let advice: &[_] = match round {
+            _ if !self.have_returned => &[PANICKED],
+            _ if self.stops[0] == Stop::Ended => &[ALONE],
+            Round::NoFault => &[NO_FAULT],
+            Round::LossUnnoticed => &[UNNOTICED, OTHER_SERVICE],
+            Round::BodyStopped => &[STOPPED, OTHER_SERVICE],
         };
-        format!("- Then: {text}\n{advice}")
+        format!("- Then: {text}\n{}", advice.join("\n"))
     }
 }
 
@@ -204,5 +204,9 @@ const UNNOTICED: &str = "A step ends at an `.await` that has to wait. To make th
 - write only if what you read is unchanged (`AND items = $old`), and fail if no row changed;
 - or stamp the row with the fencing token and owner before you read it, or read it with FOR UPDATE;
 - and take the lock first, then the connection, and commit before the lock is released.";
-const STOPPED: &str = "A lost lock stops a locked function at any `.await` that has to wait. Make \
-    its writes one statement or one transaction.";
+const STOPPED: &str = "A lost lock stops a locked function at any `.await` that has to wait, and \
+    skips its error handling. Make its writes to your database one statement or one transaction.";
+const OTHER_SERVICE: &str = "If a write goes to another service, no transaction covers it, and \
+    undoing your row does not work. Commit the row with a note that it must be sent, send it in a \
+    form that is safe to repeat, and let a job send it again. Run that job's work at the start of \
+    the check. See \"A row and another service\" in the manual's recipes.";
