@@ -29,7 +29,9 @@ pub(crate) struct Database {
 pub(crate) enum Gate {
     /// In the cache's slow query, which has its snapshot.
     Read,
-    /// Before a write of the stock, the cache or a charge has locked its row.
+    /// Before a member is inserted.
+    Member,
+    /// Before a write of the stock, the cache, a charge or the billed seats has locked its row.
     Write,
     /// After a write has locked the contested row of the stock.
     Row,

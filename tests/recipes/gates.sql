@@ -36,3 +36,9 @@ CREATE TRIGGER at_write BEFORE INSERT ON charges EXECUTE FUNCTION gate('Write');
 CREATE CONSTRAINT TRIGGER at_commit AFTER INSERT ON charges INITIALLY DEFERRED
     FOR EACH ROW EXECUTE FUNCTION gate('Commit');
 CREATE TRIGGER at_receipt BEFORE UPDATE ON payments EXECUTE FUNCTION gate('Receipt');
+
+INSERT INTO teams (id) VALUES (1), (2);
+-- The billing provider's own books.
+CREATE TABLE billed (team bigint PRIMARY KEY, seats bigint);
+CREATE TRIGGER at_member BEFORE INSERT ON members EXECUTE FUNCTION gate('Member');
+CREATE TRIGGER at_write BEFORE INSERT ON billed EXECUTE FUNCTION gate('Write');

@@ -20,9 +20,11 @@ use tokio::task::JoinHandle;
 use tokio::time::sleep;
 use tower_http::timeout::TimeoutLayer;
 
+use crate::billing::Billing;
 use crate::controls;
 use crate::printed::service::{Error, with_layers};
-use crate::printed::{cache, cart, fenced, payment, redis_stock, stock};
+use crate::printed::{cache, cart, fenced, payment, redis_stock, seats, stock};
+use crate::seats::undo::{self, Sends};
 
 /// A lease, wait or timeout that outlasts any test.
 pub(crate) const LONG: Duration = Duration::from_mins(10);
@@ -132,7 +134,30 @@ pub(crate) fn routes(db: PgPool, redis: Option<MultiplexedConnection>) -> Router
         .merge(stock::routes(db.clone()))
         .merge(cache::routes(db.clone()))
         .merge(payment::routes(db.clone(), Bank(db.clone())))
+        .merge(seat_routes(db.clone()))
         .merge(controls::routes(db))
+}
+
+/// The recipe for seats, its job's work, and its controls.
+fn seat_routes(db: PgPool) -> Router {
+    type Services = State<(PgPool, Billing)>;
+    type Member = Path<(i64, String)>;
+    let join = async |State((db, billing)): Services, Path((team, name)): Member| {
+        seats::join(&db, &billing, team, &name).await
+    };
+    let repair = async |State((db, billing)): Services| seats::repair(db, billing).await.unwrap();
+    let with_undo = async |State((db, billing)): Services, Path((team, name)): Member| {
+        undo::join(&db, &billing, team, &name, Sends::Total).await
+    };
+    let with_signal = async |State((db, billing)): Services, Path((team, name)): Member| {
+        undo::join_with_signal(&db, &billing, team, &name, Sends::Total).await
+    };
+    Router::new()
+        .route("/teams/{team}/join/{name}", post(join))
+        .route("/repair", post(repair))
+        .route("/undo/teams/{team}/join/{name}", post(with_undo))
+        .route("/signal/teams/{team}/join/{name}", post(with_signal))
+        .with_state((db.clone(), Billing::Table(db)))
 }
 
 pub(crate) async fn redis_connection(url: Option<String>) -> Option<MultiplexedConnection> {

@@ -5,6 +5,7 @@
 //! the table on the page. `controls` are the wrong recipes: they show that the faults do harm.
 //! `races` runs both through `testing::race_rounds`, and `shop` buys from the printed program.
 //! `reruns`, `backlog`, `consumer` and `existing_key` each test one recipe that needs no database.
+//! `seats` calls the provider in `billing`, and `scoped_server` tests a server with its own client.
 //! `cache` sends a crowd to that recipe, and `outbox` runs the relay through failures and a deploy.
 //! `statements` runs the SQL of the page on fencing, `equal_tokens` interleaves it for two holders,
 //! and `owners` stamps from each kind of call. `two_primaries` has the recipes that `table` lacks.
@@ -14,6 +15,7 @@
 
 mod backlog;
 mod behind_nginx;
+mod billing;
 mod cache;
 mod consumer;
 mod controls;
@@ -32,6 +34,8 @@ mod races;
 mod redis_data;
 mod redisson_page;
 mod reruns;
+mod scoped_server;
+mod seats;
 mod shop;
 mod shortest;
 mod shutdown_page;
@@ -47,6 +51,8 @@ mod warnings;
 // Written for a user's crate, so `pub`, and without this workspace's lints.
 #[allow(unreachable_pub)]
 mod printed {
+    use crate::billing;
+
     pub mod cache {
         include!("../../examples/recipes/cache.rs");
     }
@@ -69,6 +75,8 @@ mod printed {
     pub mod rerun {
         include!("../../examples/recipes/rerun.rs");
     }
+    #[expect(dead_code, reason = "`start` is tested in a copy whose minutes are short")]
+    pub mod seats;
     pub mod transfer;
 
     include!("printed/main.rs");

@@ -13,16 +13,17 @@ pub(crate) const RARER_RECIPES: &str = "examples/recipes/README.md";
 #[test]
 fn recipes_are_the_files_that_run() {
     let files = [
-        include_str!("printed/stock.rs"),
         include_str!("printed/service.rs"),
         include_str!("printed/main.rs"),
+        include_str!("printed/seats.rs"),
+        include_str!("printed/stock.rs"),
         include_str!("printed/transfer.rs"),
         include_str!("printed/payment.rs"),
     ];
 
     assert_eq!(blocks(RECIPES, "rust"), files);
     let [layers, limits] = blocks("runtime/docs/http.md", "rust,ignore").try_into().unwrap();
-    assert!(files[1].replace("\n    ", "\n").contains(&layers), "the shop has these layers");
+    assert!(files[0].replace("\n    ", "\n").contains(&layers), "the shop has these layers");
     assert_eq!(limits, include_str!("printed/body_limits.rs"));
     assert_eq!(
         blocks("runtime/docs/guarantees.md", "rust"),

@@ -5,7 +5,8 @@ use crate::user_crate::UserCrate;
 
 #[test]
 fn recipes_compile_with_the_dependencies_that_their_page_names() {
-    let [stock, service, main, transfer, payment] = blocks(RECIPES, "rust").try_into().unwrap();
+    let [service, main, seats, stock, transfer, payment] =
+        blocks(RECIPES, "rust").try_into().unwrap();
     let example = |name: &str| read(&format!("examples/recipes/{name}.rs"));
     let shop_needs = blocks(RECIPES, "toml").concat();
     let [redis_needs, consumer_needs] = blocks(RARER_RECIPES, "toml").try_into().unwrap();
@@ -22,6 +23,7 @@ fn recipes_compile_with_the_dependencies_that_their_page_names() {
 
     let crates = [
         ("shop", shop(&[transfer, payment, cart, cache, rerun, fenced]), shop_needs.clone()),
+        ("seats", shop(&[seats]) + BILLING, shop_needs.clone()),
         ("stock in Redis", shop(&[example("redis_stock")]), shop_needs + &redis_needs),
         ("consumer", example("consumer"), consumer_needs),
         ("outbox", example("outbox"), "distlock\nsqlx\ntokio".to_owned()),
@@ -47,3 +49,12 @@ fn as_modules(blocks: &[String]) -> String {
     let modules = blocks.iter().enumerate().map(|(n, code)| format!("mod block_{n} {{\n{code}}}"));
     modules.collect::<Vec<_>>().join("\n")
 }
+
+/// The least that a user's client of the billing provider must have.
+const BILLING: &str = "mod billing {
+    #[derive(Clone)]
+    pub struct Billing;
+    impl Billing {
+        pub async fn set_seats(&self, _: i64, _: i64, _: i64) -> std::io::Result<()> { Ok(()) }
+    }
+}";

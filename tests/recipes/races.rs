@@ -1,4 +1,4 @@
-//! Every recipe and every control, raced on PostgreSQL.
+//! The recipes and their controls, raced on PostgreSQL. The module `seats` has its own races.
 
 use std::time::Instant;
 
@@ -52,17 +52,14 @@ async fn control_without_the_owner_passes() {
     expect(true, play(Fenced, "/no-owner")).await;
 }
 
-mod printed {
-    use sqlx::PgPool;
+#[tokio::test]
+async fn last_item_is_sold_once() {
+    let db = test_database().await;
 
-    use super::{reset, test_database};
-    use crate::printed::stock::sell;
-
-    include!("printed/race.rs");
-
-    async fn orders(db: &PgPool) -> i64 {
-        super::number(db, "SELECT count(*) FROM orders").await
-    }
+    let ann = async |_| stock::sell(&db, 2, "ann").await;
+    let bob = async |_| stock::sell(&db, 2, "bob").await;
+    let check = async |_, _| assert_eq!(number(&db, "SELECT count(*) FROM orders").await, 1);
+    expect(true, race_rounds(Round::ALL, async || reset(&db).await, ann, bob, check)).await;
 }
 
 #[tokio::test]
@@ -259,7 +256,7 @@ async fn send(app: &Router, request: Request<Body>) -> (StatusCode, String) {
     (head.status, String::from_utf8(to_bytes(body, 1024).await.unwrap().into()).unwrap())
 }
 
-async fn test_database() -> PgPool {
+pub(crate) async fn test_database() -> PgPool {
     let url = Database::create().await.url("race", &Cable::lay().await);
     proxied_pool(url.parse().unwrap()).await
 }
@@ -271,11 +268,11 @@ async fn reset(db: &PgPool) {
         .await;
 }
 
-async fn run(db: &PgPool, statements: &str) {
+pub(crate) async fn run(db: &PgPool, statements: &str) {
     sqlx::raw_sql(sqlx::AssertSqlSafe(statements)).execute(db).await.unwrap();
 }
 
-async fn number(db: &PgPool, query: &str) -> i64 {
+pub(crate) async fn number(db: &PgPool, query: &str) -> i64 {
     sqlx::query_scalar(sqlx::AssertSqlSafe(query)).fetch_one(db).await.unwrap()
 }
 

@@ -4,8 +4,8 @@ use std::env;
 use std::fs::{self, File};
 use std::net::SocketAddr;
 
-use distlock::LockClient;
-use testkit::{RedisServer, free_port, http};
+use distlock::{LockClient, LockKey};
+use testkit::{RedisServer, free_port, http, patient};
 use tokio::net::TcpStream;
 use tokio::process::Command;
 use tower::ServiceExt;
@@ -17,7 +17,7 @@ use crate::printed::{cart, fenced, stock, transfer};
 pub(crate) const IS_SHOP: &str = "DISTLOCK_TEST_IS_SHOP";
 
 #[tokio::test]
-async fn printed_program_sells_and_logs_its_errors() {
+async fn printed_program_sells_in_its_namespace_and_logs_its_errors() {
     let (database, redis) = (Database::as_printed().await, RedisServer::start());
     let address = SocketAddr::from(([127, 0, 0, 1], free_port()));
     let log = tempfile::NamedTempFile::new().unwrap();
@@ -39,6 +39,11 @@ async fn printed_program_sells_and_logs_its_errors() {
 
     assert_eq!([buy(7).await, buy(8).await, buy(9).await, buy(7).await], [200, 200, 409, 200]);
     assert_eq!(items(&database).await, [99, 99, 0]);
+
+    let other = patient(redis.url()).connect().await.unwrap();
+    let guard = other.lock(LockKey::literal("shop-locks:stock:lock:9")).acquire().await.unwrap();
+    assert_eq!(buy(9).await, 423);
+    guard.release().await.unwrap();
 
     database.run("DROP TABLE orders").await;
     assert_eq!(buy(7).await, 500);

@@ -4,13 +4,13 @@ use std::thread;
 
 use testkit::{RedisServer, http};
 
-use crate::database::Gate::{Commit, Read, Receipt, Row, Write};
+use crate::database::Gate::{Commit, Member, Read, Receipt, Row, Write};
 use crate::database::{Cable, Database};
 use crate::instance::Layers::{self, AsPrinted, WithoutFinish};
 use crate::instance::{Instance, LONG, Settings, until};
 use crate::pages;
 use crate::trial::Moment::{self, At, BothHaveRead};
-use crate::trial::Work::{self, Cache, Cart, Fenced, Payment, RedisStock, Stock};
+use crate::trial::Work::{self, Cache, Cart, Fenced, Payment, RedisStock, Seats, Stock};
 use crate::trial::{Fault, Trial};
 
 /// Makes a module for each row, with a test for each fault.
@@ -58,9 +58,13 @@ rows! {
     control_cache: "cache, lock alone", Cache, "/lock-alone", WithoutFinish, &[At(Write)];
     payment: "**payment**", Payment, "", AsPrinted, &[At(Write), At(Commit), At(Receipt)];
     control_payment: "payment, lock alone", Payment, "/lock-alone", WithoutFinish, &[At(Commit)];
+    seats: "**seats**", Seats, "", AsPrinted, JOIN;
+    control_seats: "seats, undo and `FinishLayer`", Seats, "/undo", AsPrinted, JOIN;
+    control_seats_signal: "seats, undo, `FinishLayer` and `signal`", Seats, "/signal", AsPrinted, JOIN;
 }
 
 const SALE: &[Moment] = &[At(Write), BothHaveRead, At(Commit)];
+const JOIN: &[Moment] = &[At(Member), At(Write)];
 
 /// Runs the fault at each moment. The page must show the worst outcome, in bold if it is wrong.
 fn check(

@@ -31,6 +31,7 @@ pub(crate) enum Work {
     Cart,
     Cache,
     Payment,
+    Seats,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -108,12 +109,16 @@ impl Trial {
         let to_a = a.send(work.request(prefix, 3));
         until("A stands at its gate", async || database.waiting("a").await == 1).await;
 
+        // The recipe for seats takes its lock only after it has inserted the member.
+        let has_job = work == Work::Seats && prefix.is_empty();
+        let has_lock = !(has_job && matches!(gate_of_a, Gate::Member));
+
         match fault {
             Fault::HangUp => to_a.abort(),
             Fault::Timeout | Fault::TwoPrimaries => {}
             Fault::Killed => a.process.kill(),
             Fault::Frozen => a.process.pause(),
-            Fault::KeyDeleted => assert_eq!(redis.run::<u32>(&["DEL", work.key()]), 1),
+            Fault::KeyDeleted => assert_eq!(redis.run::<bool>(&["DEL", work.key()]), has_lock),
             Fault::RedisEmptied => redis.restart(Data::Lost),
             Fault::RedisSilent => proxy.blackhole(),
             Fault::ReplyLost => data_of_a.as_ref().map_or_else(|| cable.cut(), Proxy::cut),
@@ -126,10 +131,12 @@ impl Trial {
         database.run("INSERT INTO all_sales VALUES (2, 1)").await;
 
         let to_b = b.send(work.request(prefix, 4));
-        if is_unattended && layers == Layers::AsPrinted {
+        if is_unattended && layers == Layers::AsPrinted && has_lock {
             let locks = patient(redis.url()).wait(LONG).connect().await.unwrap();
             until("B waits for the lock that A has kept", async || {
-                !locks.inspect(LockKey::literal(work.key())).await.unwrap().waiting().is_empty()
+                let lock = locks.inspect(LockKey::literal(work.key())).await.unwrap();
+                // On a busy machine, the `max_hold` of the recipe for seats may have ended that wait.
+                !lock.waiting().is_empty() || has_job && to_b.is_finished()
             })
             .await;
         } else {
@@ -161,6 +168,10 @@ impl Trial {
         };
         assert_eq!(of_a == Some(StatusCode::GATEWAY_TIMEOUT), fault == Fault::Timeout, "{of_a:?}");
         let of_b = to_b.await.unwrap().unwrap();
+        if has_job {
+            let repaired = b.send(http::post("/repair")).await.unwrap().unwrap();
+            assert_eq!(repaired.status, StatusCode::OK);
+        }
         let outcome = work.outcome(&database, of_a, &of_b).await;
         if let (Some(other_redis), Work::Fenced) = (&other_redis, work) {
             let stamp = database.number("SELECT fence FROM stock WHERE sku_id = 2").await;
@@ -185,7 +196,7 @@ impl Trial {
 }
 
 impl Work {
-    /// Every request is for SKU or order 2. A cart also has the SKU with its buyer's number.
+    /// Every request is for SKU, order or team 2. A cart also has the SKU with its buyer's number.
     pub(crate) fn request(self, prefix: &str, buyer: u32) -> Request<Body> {
         match self {
             Self::Stock => http::post(&format!("{prefix}/skus/2/buy/{buyer}")),
@@ -197,6 +208,7 @@ impl Work {
                 .unwrap(),
             Self::Cache => http::get(&format!("{prefix}/skus/2/revenue")),
             Self::Payment => http::post(&format!("{prefix}/orders/2/pay")),
+            Self::Seats => http::post(&format!("{prefix}/teams/2/join/{buyer}")),
         }
     }
 
@@ -206,6 +218,7 @@ impl Work {
             Self::Stock | Self::Fenced | Self::RedisStock | Self::Cart => "stock:lock:2",
             Self::Cache => "revenue:lock:2",
             Self::Payment => "payment:lock:2",
+            Self::Seats => "seats:lock:2",
         }
     }
 
@@ -243,6 +256,17 @@ impl Work {
                 let paid = "SELECT id FROM charges JOIN payments ON receipt = id::text";
                 assert_eq!(database.number(paid).await.to_string(), of_b.text());
                 Outcome { is_wrong: charges != 1, text: format!("charged {charges}") }
+            }
+            Self::Seats => {
+                assert!(is_ok, "{of_b:?}");
+                let members = database.number("SELECT count(*) FROM members").await;
+                let promised = 1 + i64::from(of_a == Some(StatusCode::OK));
+                assert!(
+                    promised <= members,
+                    "{promised} clients were told so, but {members} joined"
+                );
+                let seats = database.number("SELECT seats FROM billed").await;
+                Outcome { is_wrong: seats != members, text: format!("billed {seats} of {members}") }
             }
         }
     }
