@@ -1,4 +1,4 @@
-//! The service on the page about deploying answers the probes of the recipes' manifest.
+//! What the page about deploying says of Redis's settings, and of the probes and signals of the recipes' service.
 
 use std::env;
 use std::net::SocketAddr;
@@ -8,28 +8,12 @@ use testkit::{Data, RedisServer, free_port, http};
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 
+use crate::database::{Cable, Database};
 use crate::instance::until;
 use crate::pages::{RARER_RECIPES, blocks};
+use crate::shop::IS_SHOP;
 
 const PAGE: &str = "runtime/docs/deploying.md";
-const IS_SERVICE: &str = "DISTLOCK_TEST_IS_DEPLOYED";
-
-mod printed {
-    include!("printed/deployed.rs");
-
-    /// Does nothing, unless a test has started this program as the service.
-    #[test]
-    fn child() {
-        if env::var_os(super::IS_SERVICE).is_some() {
-            main().unwrap();
-        }
-    }
-}
-
-#[test]
-fn page_shows_the_program_that_runs() {
-    assert_eq!(blocks(PAGE, "rust")[0], include_str!("printed/deployed.rs"));
-}
 
 #[test]
 fn lock_outlasts_a_restart_of_a_redis_with_the_printed_settings() {
@@ -46,8 +30,8 @@ fn lock_outlasts_a_restart_of_a_redis_with_the_printed_settings() {
 
 #[tokio::test]
 async fn outage_fails_the_check_of_locks_but_no_probe() {
-    let redis = RedisServer::start();
-    let (_service, address) = start(&redis).await;
+    let (database, redis) = (Database::as_printed().await, RedisServer::start());
+    let (_service, address) = start(&database, &redis).await;
     let manifest = blocks(RARER_RECIPES, "yaml").concat();
     let probes = manifest.lines().filter_map(|line| line.trim().strip_prefix("path: "));
     let probes: Vec<_> = probes.collect();
@@ -65,9 +49,9 @@ async fn outage_fails_the_check_of_locks_but_no_probe() {
 
 #[tokio::test]
 async fn sigterm_and_ctrl_c_end_the_service_without_an_error() {
-    let redis = RedisServer::start();
+    let (database, redis) = (Database::as_printed().await, RedisServer::start());
     for signal in [Signal::TERM, Signal::INT] {
-        let (mut service, address) = start(&redis).await;
+        let (mut service, address) = start(&database, &redis).await;
         assert_eq!(status(address, "/health").await, 200);
 
         let id = service.id().unwrap().try_into().unwrap();
@@ -77,12 +61,13 @@ async fn sigterm_and_ctrl_c_end_the_service_without_an_error() {
     }
 }
 
-async fn start(redis: &RedisServer) -> (Child, SocketAddr) {
+async fn start(database: &Database, redis: &RedisServer) -> (Child, SocketAddr) {
     let address = SocketAddr::from(([127, 0, 0, 1], free_port()));
     let service = Command::new(env::current_exe().unwrap())
-        .args(["--exact", "deploying_page::printed::child"])
-        .env(IS_SERVICE, "1")
+        .args(["--exact", "printed::child"])
+        .env(IS_SHOP, "1")
         .env("LOCKS_URL", redis.url())
+        .env("DATABASE_URL", database.url("shop", &Cable::lay().await))
         .env("ADDRESS", address.to_string())
         .stdout(std::process::Stdio::null())
         .kill_on_drop(true)

@@ -4,9 +4,9 @@ use crate::pages::blocks;
 
 #[test]
 fn page_shows_the_code_that_runs() {
-    let [_main, others @ ..] = &blocks("runtime/docs/deploying.md", "rust")[..] else { panic!() };
+    let printed = blocks("runtime/docs/deploying.md", "rust");
 
-    assert_eq!(others, [include_str!("printed/on_message.rs")]);
+    assert_eq!(printed, [include_str!("printed/on_message.rs")]);
 }
 
 mod on_message {
