@@ -35,6 +35,30 @@ async fn late_repeat_of_a_change_counts_only_if_its_key_is_forgotten() {
 }
 
 #[tokio::test]
+async fn late_request_after_a_forgotten_refusal_is_found_by_its_key() {
+    for is_remembered in [true, false] {
+        let service @ Service { db, billing, locks } = &with_changes(Ignores::KnownKeys).await;
+        service.next_request(Mishap::TimesOut);
+        change(service, 1).await.unwrap_err();
+        service.next_request(Mishap::Refused);
+        locks.scope_default(send(db, billing)).await.unwrap_err();
+        let remove_note = sqlx::query_scalar::<_, String>("DELETE FROM changes RETURNING key");
+        let key = remove_note.fetch_one(db).await.unwrap();
+
+        if is_remembered {
+            billing.books().keys.push(key.clone());
+        }
+        billing.deliver_late_requests();
+
+        if !is_remembered {
+            assert_eq!((billing.seats(1), billing.has_applied(&key).await), (1, true));
+            change(service, -1).await.unwrap();
+        }
+        assert_eq!(billing.seats(1), 0);
+    }
+}
+
+#[tokio::test]
 async fn asking_first_prevents_a_duplicate_unless_the_request_is_late() {
     for (is_late, seats) in [(false, 1), (true, 2)] {
         let service @ Service { db, billing, locks } = &with_changes(Ignores::Nothing).await;
