@@ -1,7 +1,7 @@
 //! Judges one job, as a pure function of what a survey has read.
 //!
 //! A search does not see all keys at one moment. So a mark counts as missing only if it was due before a complete
-//! search began, or if a [second look](super::jobs::find_unfinished) has missed it too.
+//! search began, or if a [second look](super::source::Source::unfinished) has missed it too.
 
 use std::time::{Duration, SystemTime};
 

@@ -1,10 +1,7 @@
 //! Gathers the marks and the lock of each job, for its [verdict](super::job_verdict).
 
 use std::collections::{HashMap, HashSet};
-use std::sync::Arc;
 use std::time::SystemTime;
-
-use futures_util::future::join_all;
 
 use super::job_report::JobReport;
 use super::job_verdict::{self, BEGINS_WITHIN, Reading, Tick};
@@ -12,7 +9,7 @@ use super::known::Known;
 use super::known_holder::JITTER;
 use super::marks::{self, Mark, Place, Role, Sighting};
 use super::report::{LockReport, LockState, TickState};
-use super::source::{LOOKS_AT_ONCE, Source};
+use super::source::Source;
 use crate::util::clock::{Timestamp, wall};
 use crate::util::job_note::JobNote;
 
@@ -117,26 +114,6 @@ impl<'a> Jobs<'a> {
             (first, tick_of(marks, self.known.unfinished.contains(first)))
         })
     }
-}
-
-/// Returns those of the doubtful `ticks` that wait for another attempt.
-///
-/// A run sets its done mark before it releases the job's lock. So a tick is unfinished if that lock is free, and the
-/// mark is missing after that. A search reads the two in any order, and can miss both.
-pub(super) async fn find_unfinished(source: &Source, mut ticks: Vec<Place>) -> Vec<Place> {
-    // So many doubtful ticks are no race of the search.
-    let mut unfinished = ticks.split_off(ticks.len().min(10 * LOOKS_AT_ONCE));
-    // If a look fails, the tick stays doubtful, and the survey's next request reports the error.
-    let is_free = async |key: &Arc<str>| {
-        source.client.look(key).await.is_ok_and(|it| it.holders().is_empty())
-    };
-    for ticks in ticks.chunks(LOOKS_AT_ONCE) {
-        let looks = ticks.iter().map(async |tick| {
-            (is_free(&tick.job).await && is_free(&tick.done_key()).await).then(|| tick.clone())
-        });
-        unfinished.extend(join_all(looks).await.into_iter().flatten());
-    }
-    unfinished
 }
 
 /// `marks` are those of one tick.
