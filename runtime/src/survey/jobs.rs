@@ -7,10 +7,11 @@ use super::job_report::JobReport;
 use super::job_verdict::{self, BEGINS_WITHIN, Reading, Tick};
 use super::known::Known;
 use super::known_holder::JITTER;
-use super::marks::{self, Mark, Place, Role, Sighting};
+use super::marks::{self, Mark, Place, Sighting};
 use super::report::{LockReport, LockState, TickState};
 use super::source::Source;
 use crate::util::clock::{Timestamp, wall};
+use crate::util::job_key::TickKey;
 use crate::util::job_note::JobNote;
 
 /// The marks of all jobs at one moment.
@@ -107,7 +108,7 @@ impl<'a> Jobs<'a> {
     fn ticks<'m>(&self, marks: &[Mark<'m>]) -> impl Iterator<Item = (&'m Place, Tick<'m>)> {
         // The done mark of a tick that is expiring may be gone, although the search has seen its claim.
         let lasts = |marks: &&[Mark<'_>]| {
-            marks[0].0.role != Role::Schedule && marks[0].1.remaining_at(self.now) > JITTER
+            marks[0].0.role.is_some() && marks[0].1.remaining_at(self.now) > JITTER
         };
         marks.chunk_by(is_same_tick).filter(lasts).map(|marks| {
             let first = marks[0].0;
@@ -123,7 +124,8 @@ fn tick_of<'m>(marks: &[Mark<'m>], is_unfinished: bool) -> Tick<'m> {
     for (place, seen) in marks {
         if let Some(JobNote::Tick { period, window }) = seen.note {
             // A repair leaves only a done mark, which does not show that the schedule is still in use.
-            next = next.or_else(|| Some(instant + period.filter(|_| place.role == Role::Claim)?));
+            next = next
+                .or_else(|| Some(instant + period.filter(|_| place.role == Some(TickKey::Claim))?));
             due = due.max(window.map(|window| instant + window));
         }
     }
@@ -136,12 +138,14 @@ fn tick_of<'m>(marks: &[Mark<'m>], is_unfinished: bool) -> Tick<'m> {
         due,
         // The key of an attempt rests only for the pause after a failure.
         has_failed: is_unfinished
-            || marks.iter().any(|(place, seen)| place.role == Role::Attempt && seen.rests()),
+            || marks
+                .iter()
+                .any(|(place, seen)| place.role == Some(TickKey::Attempt) && seen.rests()),
     }
 }
 
 fn state_of(marks: &[Mark<'_>]) -> TickState {
-    let is_done = marks.iter().any(|(place, _)| place.role == Role::Done);
+    let is_done = marks.iter().any(|(place, _)| place.role == Some(TickKey::Done));
     if is_done { TickState::Done } else { TickState::Begun }
 }
 

@@ -10,7 +10,8 @@ use super::report::{Count, HolderReport, LockReport, LockState, TickState};
 use crate::backend::Holder;
 use crate::client::LockHolder;
 use crate::util::clock::Timestamp;
-use crate::util::job_note::{JobNote, TOO_LONG};
+use crate::util::job_key::TickKey;
+use crate::util::job_note::JobNote;
 use crate::util::owner_id::{self, ClientId, OwnerId, client_of};
 
 /// The marks whose owners have a [`JobNote`].
@@ -23,16 +24,8 @@ pub(super) struct Place {
     /// For a schedule's key, the whole key.
     pub(super) job: Arc<str>,
     pub(super) tick: SystemTime,
-    pub(super) role: Role,
-}
-
-/// The roles of a tick's keys are in the order in which they say more about the tick.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Role {
-    Schedule,
-    Claim,
-    Attempt,
-    Done,
+    /// `None` for a schedule's key.
+    pub(super) role: Option<TickKey>,
 }
 
 /// A mark as the store has last shown it.
@@ -81,41 +74,38 @@ impl Marks {
 
     /// Whether the job of `place` has a mark of that tick or of an earlier one.
     pub(super) fn has_job_since(&self, place: &Place) -> bool {
-        let last = Place { role: Role::Done, ..place.clone() };
+        let last = Place { role: Some(TickKey::Done), ..place.clone() };
         let before = self.0.range(..=last).next_back();
-        before.is_some_and(|(it, _)| it.job == place.job && it.role != Role::Schedule)
+        before.is_some_and(|(it, _)| it.job == place.job && it.role.is_some())
     }
 }
 
 impl Place {
-    /// Reads `<job>:<milliseconds since 1970>`, perhaps with a suffix. Any key may have that form, so it does
-    /// not make a mark.
+    /// Any key may have the form of a tick's key, so this does not make a mark.
     pub(super) fn of_tick(key: &str) -> Option<Self> {
-        let (claim, role) = match key.rsplit_once(':')? {
-            (claim, "done") => (claim, Role::Done),
-            (claim, "attempt") => (claim, Role::Attempt),
-            _ => (key, Role::Claim),
-        };
-        let (job, millis) = claim.rsplit_once(':')?;
-        let millis = millis.parse().ok().filter(|millis| *millis < TOO_LONG)?;
-        Some(Self { job: job.into(), tick: UNIX_EPOCH + Duration::from_millis(millis), role })
+        let (role, job, tick) = TickKey::parse(key)?;
+        Some(Self { job: job.into(), tick: UNIX_EPOCH + tick, role: Some(role) })
     }
 
     fn of_noted(key: &Arc<str>, note: JobNote) -> Option<Self> {
         match note {
             JobNote::Schedule { .. } => {
-                Some(Self { job: Arc::clone(key), tick: UNIX_EPOCH, role: Role::Schedule })
+                Some(Self { job: Arc::clone(key), tick: UNIX_EPOCH, role: None })
             }
             JobNote::Tick { .. } => Self::of_tick(key),
         }
     }
 
     pub(super) fn claim_key(&self) -> Arc<str> {
-        format!("{}:{}", self.job, millis(self.tick)).into()
+        self.key(TickKey::Claim)
     }
 
     pub(super) fn done_key(&self) -> Arc<str> {
-        format!("{}:done", self.claim_key()).into()
+        self.key(TickKey::Done)
+    }
+
+    fn key(&self, kind: TickKey) -> Arc<str> {
+        kind.of(&self.job, self.tick.duration_since(UNIX_EPOCH).unwrap_or_default()).into()
     }
 }
 
@@ -138,9 +128,9 @@ pub(super) fn report(
     now: Timestamp,
 ) -> LockReport {
     // Nobody works under a claim, even if the request that marks it as resting has failed.
-    let is_held = place.role == Role::Attempt && !seen.rests();
+    let is_held = place.role == Some(TickKey::Attempt) && !seen.rests();
     let state = if is_held { LockState::Held } else { LockState::Resting };
-    let tick = (place.role != Role::Schedule).then_some(tick);
+    let tick = place.role.map(|_| tick);
     let explanation = match tick {
         Some(tick) => {
             format!("This is no lock. It records that a tick of the job {} is {tick}.", place.job)

@@ -6,10 +6,11 @@
 use std::future::pending;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use super::runner::{Runner, TickKey};
+use super::runner::Runner;
 use super::schedule::StartWindow;
 use super::tick::TickOutcome;
 use crate::error::LockError;
+use crate::util::job_key::TickKey;
 
 pub(super) async fn run(runner: &Runner, instant: SystemTime) -> Result<TickOutcome, LockError> {
     let window = window_at(runner, instant)?;
