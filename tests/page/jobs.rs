@@ -1,14 +1,12 @@
 //! In a browser: each job is one row, and its marks have none.
 
-use std::future::pending;
 use std::time::{Duration, SystemTime};
 
 use distlock::{LockKey, lock_key};
-use testkit::eventually;
 
 use crate::in_browser::two_clients;
 use crate::operating::{open, text};
-use crate::{PATIENCE, page_of};
+use crate::page_of;
 
 const HOUR: Duration = Duration::from_hours(1);
 const ROWS: &str = "[...document.querySelectorAll('tr.job .key')].map(it => it.innerText).join()";
@@ -37,28 +35,5 @@ async fn undone_job_is_a_problem_above_sixty_finished_ones_and_is_found_by_key_a
         browser.value(&format!("element('search').value = '{typed}'; search()"));
         browser.wait_for(&format!("{ROWS} === '{found}'"));
     }
-    assert!(browser.problems().is_empty(), "{:?}", browser.problems());
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn question_says_whether_a_stopped_tick_runs_again() {
-    let [here, elsewhere] = two_clients();
-    let job = |key| {
-        elsewhere.job(LockKey::literal(key)).at(SystemTime::now()).lease(Duration::from_secs(30))
-    };
-    tokio::spawn(job("repeated").until_done(HOUR).run(|_| pending::<()>()));
-    let plain = tokio::spawn(job("plain").run(|_| pending::<()>()));
-    let mut browser = open(page_of(&here), 0).await;
-
-    for (key, sentence) in [("repeated", "will run again"), ("plain", "will not run again")] {
-        let button = format!("document.querySelector('button[aria-label=\"Stop run of {key}\"]')");
-        browser.wait_for(&format!("{button}?.checkVisibility() === true"));
-        browser.value(&format!("element('unlock').close(); {button}.click()"));
-        let question = text(&mut browser, "unlock");
-        assert!(question.contains(sentence), "{question}");
-    }
-    browser.value("element('confirm').click()");
-
-    eventually("the run has stopped", PATIENCE, async || plain.is_finished()).await;
     assert!(browser.problems().is_empty(), "{:?}", browser.problems());
 }

@@ -11,6 +11,7 @@ mod browser;
 mod diagnosis;
 mod figures;
 mod in_browser;
+mod job_runs;
 mod jobs;
 mod operating;
 mod requests;

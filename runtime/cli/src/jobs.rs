@@ -1,9 +1,10 @@
-//! The table of jobs that `ls` and `watch` show.
+//! The table of jobs that `ls` and `watch` show, and what the command says about stopping a run.
 
 use std::iter::once;
 use std::time::SystemTime;
 
-use distlock::survey::{JobReport, JobState, LockState, TickState};
+use distlock::__private::date;
+use distlock::survey::{JobReport, JobState, LockReport, LockState, TickState};
 use unicode_width::UnicodeWidthStr;
 
 use crate::table;
@@ -23,30 +24,50 @@ pub(crate) fn lines(jobs: &[JobReport], columns: usize) -> Vec<String> {
     rows.iter().map(line).collect()
 }
 
-/// `line` in the colour of `state`, for a terminal.
-pub(crate) fn paint(line: &str, state: JobState) -> String {
-    let as_bad = match state {
+/// `line` in the colour of the job's state, for a terminal.
+pub(crate) fn paint(line: &str, job: &JobReport) -> String {
+    let as_bad = match job.state {
         JobState::Undone => LockState::Silent,
         JobState::Overdue => LockState::LongWait,
-        _ => LockState::Held,
+        _ => job.run_problem.unwrap_or(LockState::Held),
     };
     table::paint(line, as_bad)
 }
 
-/// What becomes of the tick if the run is stopped.
-pub(crate) fn after_stop(job: &JobReport) -> &'static str {
-    match job.would_repeat {
-        Some(true) => "The tick will run again if an instance is free for it.",
-        Some(false) => "The tick will not run again.",
-        None => "The tick runs again only if the job has until_done.",
-    }
+/// Whether a lock is shown apart from the jobs, whose rows also show the problems of their locks.
+pub(crate) fn is_apart(lock: &LockReport) -> bool {
+    !lock.is_mark && !lock.is_run
+}
+
+pub(crate) fn needs_attention(job: &JobReport) -> bool {
+    job.has_problem() || job.state == JobState::Overdue
+}
+
+/// Which tick the job's run is for, and what a stop means for that tick. Both sentences stay true while they are on
+/// the screen, and each fits 80 columns.
+pub(crate) fn describe_tick(job: &JobReport) -> [String; 2] {
+    let Some(tick) = job.run_tick else {
+        let repeat = "A stopped tick can be repeated only within a window of until_done.";
+        return ["The tick of this run is unknown.", repeat].map(str::to_owned);
+    };
+    let repeat = match job.repeats_until {
+        None => "The job has no until_done, so a stopped tick is not repeated.".to_owned(),
+        Some(end) if end <= SystemTime::now() => {
+            format!("Its window ended at {}, so it is not repeated.", date(end))
+        }
+        Some(end) => format!("A stopped tick can be repeated only until {}.", date(end)),
+    };
+    [format!("This run is for the tick of {}.", date(tick)), repeat]
 }
 
 fn cells(job: &JobReport) -> [String; COLUMNS] {
-    let (state, none) = (job.state.to_string(), || "-".to_owned());
+    let (state, none) = (job.shown_state(), || "-".to_owned());
     // In capitals, for those who see no colour.
-    let state = if job.state <= JobState::Overdue { state.to_uppercase() } else { state };
-    let run = job.run.as_ref().map_or_else(none, |run| who(run.holder.owner()));
+    let state = if needs_attention(job) { state.to_uppercase() } else { state };
+    let run = job.run.as_ref().map_or_else(none, |run| {
+        let tick = job.run_tick.map_or_else(|| "unknown".to_owned(), relative);
+        format!("{}, tick {tick}", who(run.holder.owner()))
+    });
     let (ago, by) = (relative(job.last_tick), visible(&job.last_by));
     let last = match job.last_state {
         TickState::Done => format!("{ago}, done by {by}"),
@@ -61,6 +82,9 @@ fn relative(instant: SystemTime) -> String {
         Err(ahead) => format!("in {}", time(ahead.duration())),
     }
 }
+
+pub(crate) const HOW_TO_REPAIR: &str =
+    "https://docs.rs/distlock/latest/distlock/guide/jobs/index.html#repairing-a-tick";
 
 const HEADING: [&str; COLUMNS] = ["JOB", "STATE", "RUNS ON", "NEXT TICK", "LAST TICK"];
 const COLUMNS: usize = 5;

@@ -45,6 +45,14 @@ pub(crate) fn cut(text: &str, columns: usize) -> String {
     cut
 }
 
+/// Breaks `text` into two lines of this width, at a space if it can. The second line is [`cut`].
+pub(crate) fn wrap(text: &str, columns: usize) -> [String; 2] {
+    let ends = text.match_indices(' ').map(|(at, _)| at).chain([text.len()]);
+    let fitting = ends.take_while(|at| text[..*at].width() <= columns).last();
+    let (first, rest) = text.split_at(fitting.or_else(|| text.find(' ')).unwrap_or(text.len()));
+    [first, rest.trim_start()].map(|line| cut(line, columns))
+}
+
 /// Pads `text` with spaces to a width of `columns`.
 pub(crate) fn pad(text: &str, columns: usize) -> String {
     format!("{text}{}", " ".repeat(columns.saturating_sub(text.width())))
@@ -97,6 +105,8 @@ mod tests {
         assert_eq!(cut("锁锁锁", 5), "锁锁…");
         assert_eq!(cut("锁锁锁", 4), "锁…");
         assert_eq!(pad("锁", 4), "锁  ");
+        assert_eq!(wrap("a 锁 bb cc dd", 5), ["a 锁", "bb c…"]);
+        assert_eq!(wrap("锁锁锁 a", 5), ["锁锁…", "a"]);
     }
 
     #[test]

@@ -2,12 +2,16 @@
 //!
 //! A search does not see all keys at one moment. So a mark counts as missing only if it was due before a complete
 //! search began, or if a [second look](super::source::Source::unfinished) has missed it too.
+//!
+//! A report stays on a screen, so its sentences give facts and dates, and predict nothing.
 
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use super::job_report::{JobReport, JobState};
-use super::marks::millis;
-use super::report::{HolderReport, TickState, time};
+use super::report::{LockReport, TickState};
+use crate::util::date::date;
+use crate::util::job_note::RunNote;
+use crate::util::owner_id::{ClientId, client_of};
 
 /// What the marks of one tick say.
 #[derive(Clone, Debug)]
@@ -16,8 +20,9 @@ pub(super) struct Tick<'a> {
     pub(super) state: TickState,
     /// The instance that finished it, or else began it.
     pub(super) by: &'a str,
-    /// Whether one of its marks has a note. If not, the next two fields are unknown.
-    pub(super) is_noted: bool,
+    /// The client of that instance.
+    pub(super) client: Option<ClientId>,
+    /// This field and the next are unknown if none of its marks has a note.
     pub(super) next: Option<SystemTime>,
     /// The end of the window of `until_done`.
     pub(super) due: Option<SystemTime>,
@@ -33,53 +38,56 @@ pub(super) struct Reading {
     pub(super) now: SystemTime,
 }
 
-/// `ticks` are in order, and `run` is the holder of the job's lock. Returns `None` without a tick.
+/// `ticks` are in order, and `lock` is the job's lock if a run holds it. Returns `None` without a tick.
 pub(super) fn judge(
     key: &str,
     ticks: &[Tick<'_>],
-    run: Option<&HolderReport>,
+    lock: Option<&LockReport>,
     Reading { searched_at, now }: Reading,
 ) -> Option<JobReport> {
     let last = ticks.last()?;
     // An extra run with `at` has no next tick, and leaves that of the schedule.
     let next_tick = ticks.iter().rev().find_map(|it| it.next).filter(|it| *it > last.instant);
     let was_due = |time: SystemTime| searched_at.is_some_and(|at| time < at);
-    let open = || ticks.iter().filter(|it| it.state == TickState::Begun && it.due.is_some());
+    let open = || {
+        ticks.iter().filter(|it| it.state == TickState::Begun).filter_map(|it| Some((it, it.due?)))
+    };
     let undone: Vec<_> =
-        open().filter(|it| it.due.is_some_and(was_due)).map(|it| it.instant).collect();
-    let ago = |at| time(now.duration_since(at).unwrap_or_default());
+        open().filter(|(_, due)| was_due(*due)).map(|(it, _)| it.instant).collect();
+    let run = lock.and_then(|lock| lock.holders.first());
+    let noted = run.and_then(|run| tick_of_run(run.holder.owner().as_str(), ticks));
+    let (run_tick, repeats_until) = (noted.map(|it| it.0), noted.and_then(|it| it.1));
 
-    let (state, explanation) = if let Some(&tick) = undone.last() {
-        let more = if undone.len() > 1 { ", nor some earlier ticks" } else { "" };
-        let (ago, tick) = (ago(tick), millis(tick));
-        let text = format!(
-            "No run has finished the tick of {ago} ago ({tick} ms since 1970){more}. Repair it with run_for."
-        );
-        (JobState::Undone, Some(text))
+    let (state, explanation) = if !undone.is_empty() {
+        (JobState::Undone, Some(explain_undone(&undone, run.is_some(), run_tick)))
     } else if run.is_some() {
         (JobState::Running, None)
-    } else if let Some(due) = open().find(|it| it.has_failed).and_then(|it| it.due) {
-        let left = time(due.duration_since(now).unwrap_or_default());
-        (
-            JobState::Unfinished,
-            Some(format!("An instance that is up can try again for another {left}.")),
-        )
+    } else if let Some((tick, due)) = open().find(|(it, _)| it.has_failed) {
+        let (tick, due) = (date(tick.instant), date(due));
+        let text = format!("The tick of {tick} is not done. It can be repeated only until {due}.");
+        (JobState::Unfinished, Some(text))
     } else if let Some(next) = next_tick.filter(|next| was_due(*next + BEGINS_WITHIN)) {
-        let cause = "the job's instances were down or late, or it was removed or rescheduled";
-        (
-            JobState::Overdue,
-            Some(format!("No instance has begun the tick of {} ago: {cause}.", ago(next))),
-        )
+        let causes = "a long run, a removed or changed schedule, or no instance that is up";
+        let text = format!(
+            "No instance has begun the tick of {}. Possible causes are {causes}.",
+            date(next)
+        );
+        (JobState::Overdue, Some(text))
     } else {
         (JobState::Idle, None)
     };
-    let would_repeat = open().any(|it| it.due > Some(now));
+    let troubled = lock.filter(|lock| lock.state.is_problem());
+    let sentences =
+        troubled.and_then(|lock| lock.explanation.clone()).into_iter().chain(explanation);
     Some(JobReport {
         key: key.to_owned(),
         state,
-        explanation,
+        explanation: sentences.reduce(|first, second| format!("{first} {second}")),
         run: run.cloned(),
-        would_repeat: (would_repeat || last.is_noted).then_some(would_repeat),
+        run_problem: troubled.map(|lock| lock.state),
+        run_tick,
+        repeats_until,
+        would_repeat: run_tick.map(|_| repeats_until > Some(now)),
         last_tick: last.instant,
         last_state: last.state,
         last_by: last.by.to_owned(),
@@ -88,14 +96,47 @@ pub(super) fn judge(
     })
 }
 
+/// The tick for which `owner` holds the job's lock, and the end of that tick's window.
+///
+/// Another caller of the same client can inherit an owner with its note. So the note does not count if its tick is
+/// done, or if that client has begun a later tick that is not done.
+fn tick_of_run(owner: &str, ticks: &[Tick<'_>]) -> Option<(SystemTime, Option<SystemTime>)> {
+    let note = RunNote::of(owner)?;
+    let instant = UNIX_EPOCH + note.tick;
+    let contradicts = |tick: &Tick<'_>| match tick.state {
+        TickState::Done => tick.instant == instant,
+        TickState::Begun => tick.instant > instant && tick.client == client_of(owner),
+    };
+    // Another instance may have a longer window, as during a deploy.
+    let marked = ticks.iter().find(|it| it.instant == instant).and_then(|it| it.due);
+    let due = marked.max(note.window.map(|window| instant + window));
+    (!ticks.iter().any(contradicts)).then_some((instant, due))
+}
+
+/// Advises a repair only for the ticks that are not running.
+fn explain_undone(undone: &[SystemTime], has_run: bool, run_tick: Option<SystemTime>) -> String {
+    let left: Vec<_> = undone.iter().copied().filter(|it| Some(*it) != run_tick).collect();
+    let Some((&newest, earlier)) = left.split_last() else {
+        return format!("The run for the tick of {} has outlasted its window.", date(undone[0]));
+    };
+    let (more, them) = match earlier.len() {
+        0 => (String::new(), "it"),
+        1 => (", nor 1 earlier tick".to_owned(), "them"),
+        count => (format!(", nor {count} earlier ticks"), "them"),
+    };
+    let is_unknown = has_run && run_tick.is_none();
+    let advice =
+        if is_unknown { "If that is still so after the current run, repair" } else { "Repair" };
+    format!("No run has finished the tick of {}{more}. {advice} {them} with run_for.", date(newest))
+}
+
 /// An instance that is up has begun a tick by then, even if its clock or its store is slow.
-pub(super) const BEGINS_WITHIN: Duration = Duration::from_secs(10);
+const BEGINS_WITHIN: Duration = Duration::from_secs(10);
 
 #[cfg(test)]
 mod tests {
-    use std::time::UNIX_EPOCH;
-
     use super::*;
+    use crate::util::owner_id::OwnerId;
 
     fn at(seconds: u64) -> SystemTime {
         UNIX_EPOCH + Duration::from_secs(seconds)
@@ -105,7 +146,7 @@ mod tests {
     fn begun(second: u64) -> Tick<'static> {
         let (next, due) = (Some(at(second + 100)), Some(at(second + 60)));
         let (instant, state) = (at(second), TickState::Begun);
-        Tick { instant, state, by: "web", is_noted: true, next, due, has_failed: false }
+        Tick { instant, state, by: "web", client: None, next, due, has_failed: false }
     }
 
     fn done(second: u64) -> Tick<'static> {
@@ -143,7 +184,7 @@ mod tests {
 
     #[test]
     fn tick_of_an_earlier_release_raises_no_alarm_and_promises_nothing() {
-        let old = Tick { is_noted: false, next: None, due: None, ..begun(100) };
+        let old = Tick { next: None, due: None, ..begun(100) };
 
         let job = seen(&[done(0), old], Some(900), 900);
 
@@ -158,9 +199,37 @@ mod tests {
     }
 
     #[test]
-    fn stopped_tick_is_repeated_only_within_its_window() {
-        let would_repeat = |second| seen(&[begun(0)], Some(second), second).would_repeat;
+    fn note_names_the_tick_of_a_run_unless_another_caller_may_have_inherited_it() {
+        let id = OwnerId::first();
+        let own = |tick| Tick { client: Some(id.client()), ..tick };
+        let longer = Tick { due: Some(at(190)), ..begun(100) };
+        for (ticks, due) in [
+            (vec![done(0)], Some(160)),
+            (vec![own(begun(0)), own(begun(100)), begun(200)], Some(160)),
+            (vec![begun(100), own(done(200))], Some(160)),
+            (vec![longer], Some(190)),
+            (vec![own(begun(100)), own(begun(200))], None),
+            (vec![done(100)], None),
+        ] {
+            let found = tick_of_run(&format!("web;run=100000,60000/{id}"), &ticks);
 
-        assert_eq!([would_repeat(59), would_repeat(61)], [Some(true), Some(false)]);
+            assert_eq!(found, due.map(|due| (at(100), Some(at(due)))), "{ticks:?}");
+        }
+        assert_eq!(tick_of_run(&format!("web/{id}"), &[own(begun(100))]), None);
+    }
+
+    #[test]
+    fn repair_is_advised_only_for_ticks_that_are_not_running() {
+        let both = [at(0), at(60)];
+        for (undone, has_run, run_tick, end) in [
+            (&both[..], false, None, "00:01:00 UTC, nor 1 earlier tick. Repair them with run_for."),
+            (&both[..], true, Some(at(60)), "00:00:00 UTC. Repair it with run_for."),
+            (&both[1..], true, Some(at(60)), "00:01:00 UTC has outlasted its window."),
+            (&both[1..], true, None, "after the current run, repair it with run_for."),
+        ] {
+            let text = explain_undone(undone, has_run, run_tick);
+
+            assert!(text.ends_with(end), "{text}");
+        }
     }
 }

@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::time::SystemTime;
 
 use super::job_report::JobReport;
-use super::job_verdict::{self, BEGINS_WITHIN, Reading, Tick};
+use super::job_verdict::{self, Reading, Tick};
 use super::known::Known;
 use super::known_holder::JITTER;
 use super::marks::{self, Mark, Place, Sighting};
@@ -13,6 +13,7 @@ use super::source::Source;
 use crate::util::clock::{Timestamp, wall};
 use crate::util::job_key::TickKey;
 use crate::util::job_note::JobNote;
+use crate::util::owner_id::client_of;
 
 /// The marks of all jobs at one moment.
 pub(super) struct Jobs<'a> {
@@ -59,13 +60,15 @@ impl<'a> Jobs<'a> {
             let lock = locks.get_mut(key).filter(|lock| !ticks.is_empty() && is_run(lock));
             let run = lock.map(|lock| {
                 lock.is_run = true;
-                &lock.holders[0]
+                &**lock
             });
             job_verdict::judge(key, &ticks, run, reading)
         });
         let mut jobs: Vec<_> = jobs.collect();
         // They are in the order of their keys.
-        jobs.sort_by_key(|job| job.state);
+        jobs.sort_by_key(|job| {
+            (!job.run_problem.is_some_and(LockState::is_stuck), !job.has_problem(), job.state)
+        });
         jobs
     }
 
@@ -85,8 +88,6 @@ impl<'a> Jobs<'a> {
             tick.state == TickState::Begun
                 && !tick.has_failed
                 && tick.due > Some(now)
-                // A run takes the job's lock only after it has claimed the tick.
-                && tick.instant + BEGINS_WITHIN < now
                 && !self.known.locks.contains_key(&place.job)
         };
         self.ticks(&marks).filter(is_doubtful).map(|(place, _)| place.clone()).collect()
@@ -133,7 +134,7 @@ fn tick_of<'m>(marks: &[Mark<'m>], is_unfinished: bool) -> Tick<'m> {
         instant,
         state: state_of(marks),
         by: latest.holder.owner().instance().unwrap_or_default(),
-        is_noted: marks.iter().any(|(_, seen)| seen.note.is_some()),
+        client: client_of(latest.holder.shared_owner()),
         next,
         due,
         // The key of an attempt rests only for the pause after a failure.

@@ -157,7 +157,3 @@ pub(super) fn report(
         ..LockReport::free(key, has_queue)
     }
 }
-
-pub(super) fn millis(tick: SystemTime) -> u128 {
-    tick.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis()
-}

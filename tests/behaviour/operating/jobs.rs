@@ -107,7 +107,8 @@ async fn running_job_names_its_instance_and_whether_a_stopped_tick_is_repeated(s
     for is_until_done in [false, true] {
         let key = unique_key("job");
         let locks = store.builder().instance("web-1").lease(LONG).build().unwrap();
-        let job = locks.job(literal(&key)).at(SystemTime::now());
+        let tick = UNIX_EPOCH + Duration::from_secs(UNIX_EPOCH.elapsed().unwrap().as_secs());
+        let job = locks.job(literal(&key)).at(tick);
         let job = if is_until_done { job.until_done(HOUR) } else { job };
         let running = tokio::spawn(job.run(|_| pending::<()>()));
 
@@ -115,6 +116,8 @@ async fn running_job_names_its_instance_and_whether_a_stopped_tick_is_repeated(s
 
         assert_eq!(job.run.unwrap().holder.owner().instance(), Some("web-1"));
         assert_eq!((job.would_repeat, problems, rows), (Some(is_until_done), 0, 0));
+        let repeats_until = is_until_done.then_some(tick + HOUR);
+        assert_eq!((job.run_tick, job.repeats_until), (Some(tick), repeats_until));
         running.abort();
     }
 }

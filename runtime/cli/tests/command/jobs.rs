@@ -109,8 +109,8 @@ fn mark_is_deleted_only_after_a_question_that_names_the_harm() {
 }
 
 #[test]
-fn watch_and_unlock_say_whether_a_stopped_tick_runs_again() {
-    for (is_until_done, sentence) in [(true, "will run again"), (false, "will not run again")] {
+fn watch_and_unlock_name_the_tick_of_a_run_and_until_when_it_can_be_repeated() {
+    for (is_until_done, sentence) in [(true, "repeated only until 2"), (false, "is not repeated")] {
         let place = Place::alone();
         let web = Service::start(&place.server.url(), "web-1");
         let job = job(&web, "tidy");
@@ -123,9 +123,65 @@ fn watch_and_unlock_say_whether_a_stopped_tick_runs_again() {
         watch.press("jx");
         unlock.enter("distlock unlock tidy");
 
-        watch.wait_for(sentence);
-        unlock.wait_for(sentence);
+        for terminal in [&watch, &unlock] {
+            terminal.wait_for("This run is for the tick of 2");
+            terminal.wait_for(sentence);
+        }
         watch.press("y");
-        watch.wait_for("taken from web-1");
+        watch.wait_for("stopped the run on web-1");
     }
+}
+
+/// Stores a run of `web-9` for the tick of 2023-11-14 22:13:20 UTC, and the claim of a later tick by `web-8`.
+/// Neither answers a roll call. The third digit of `id` says whether the run's instance should.
+fn leave_long_run(place: &Place, id: &str) {
+    for (key, owner) in [
+        ("tidy", format!("web-9;run=1700000000000,3600000/{id}")),
+        ("tidy:1700000000000", format!("web-9;job=0,3600000/{id}")),
+        ("tidy:4000000000000", "web-8;job=0,3600000/d16bbbbbbbbb84f50000539765015a96".to_owned()),
+    ] {
+        place.server.run::<()>(&["SET", key, &owner, "EX", "600"]);
+    }
+}
+
+#[test]
+fn run_that_has_outlasted_its_window_is_named_and_no_repair_is_advised() {
+    let place = Place::alone();
+    leave_long_run(&place, "d10acf4aa62f84f50000539765015a96");
+
+    let job = json(&place, "ls --jobs --json");
+    assert_eq!(
+        [&job["run_tick_ms"], &job["repeats_until_ms"]],
+        [1_700_000_000_000_u64, 1_700_003_600_000]
+    );
+    assert_eq!([&job["run"]["instance"], &job["last_by"]], ["web-9", "web-8"]);
+    let listed = output(&mut place.distlock("ls"));
+    let (table, notes) = (text(&listed.stdout), text(&listed.stderr));
+    assert!(table.contains("web-9, tick "), "{table}");
+    assert!(notes.contains("2023-11-14 22:13:20 UTC") && !notes.contains("epair"), "{notes}");
+
+    let terminal = Terminal::open(&place);
+    terminal.enter("distlock unlock tidy");
+    terminal.wait_for("window ended at 2023-11-14 23:13:20 UTC");
+    terminal.wait_for("[y/N]");
+    terminal.enter("y");
+    terminal.wait_for("stopped the run on web-9");
+
+    let notes = text(&output(&mut place.distlock("ls")).stderr);
+    assert!(notes.contains("Repair it") && notes.contains("#repairing-a-tick"), "{notes}");
+}
+
+#[test]
+fn silent_run_is_one_row_that_says_so() {
+    let place = Place::alone();
+    leave_long_run(&place, "d11acf4aa62f84f50000539765015a96");
+    let terminal = Terminal::open(&place);
+    terminal.enter("distlock watch");
+
+    let listed = said(&place, "ls");
+
+    let rows: Vec<Vec<_>> = listed.lines().map(|line| line.split_whitespace().collect()).collect();
+    assert_eq!((&rows[1][..2], rows.len()), (&["tidy", "SILENT"][..], 2), "{listed}");
+    terminal.wait_for("SILENT");
+    terminal.wait_for("1 PROBLEM, 0 held");
 }

@@ -47,6 +47,11 @@ function timeLeft(milliseconds) {
   return milliseconds < 10000 ? `${(milliseconds / 1000).toFixed(1)} s` : duration(milliseconds);
 }
 
+// A tick, or the end of its window, written as in the explanations that the service sends.
+function date(milliseconds) {
+  return new Date(milliseconds).toISOString().replace("T", " ").replace(/(\.000)?Z/, " UTC");
+}
+
 function make(parent, tag, className, text) {
   const node = document.createElement(tag);
   if (className) node.className = className;
