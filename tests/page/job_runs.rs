@@ -101,6 +101,7 @@ async fn stopped_run_without_until_done_ends_and_leaves_its_job_idle() {
     let mut browser = open(page_of(&here), 0).await;
 
     let question = ask(&mut browser);
+    browser.wait_for("element('empty').textContent === 'No other lock is held'");
     for told in [question, confirm(&mut browser)] {
         assert!(told.contains("no until_done, so a stopped tick is not repeated"), "{told}");
     }
@@ -196,4 +197,22 @@ async fn frozen_run_is_one_silent_row_and_its_young_tick_is_then_unfinished() {
     browser.value("element('search').value = ''; search()");
     browser.wait_for(&format!("{STATE} === 'unfinished'"));
     assert!(text(&mut browser, "jobs").contains("only until 2096-10-02 08:06:40 UTC"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn note_that_appears_does_not_move_the_button_that_stops_a_run() {
+    let [here, elsewhere] = two_clients();
+    tokio::spawn(job(&elsewhere, at(PAST)).run(|_| pending::<()>()));
+    let mut browser = open(page_of(&here), 0).await;
+    browser.resize(1280);
+    browser.value("window.note = ''");
+    edit_answers(&mut browser, "data.note = window.note");
+    browser.wait_for(&format!("{STOP}?.checkVisibility() === true && element('note').hidden"));
+    let top = format!("{STOP}.getBoundingClientRect().top");
+    let before = browser.value(&top);
+
+    browser.value("window.note = 'It is not yet known whether all holders are alive.'");
+
+    browser.wait_for("!element('note').hidden");
+    assert_eq!(browser.value(&top), before);
 }

@@ -19,6 +19,7 @@ mod returning;
 mod sample;
 mod search;
 mod truth;
+mod usable;
 
 /// An application with the page.
 fn app(page: LocksPage) -> Router {

@@ -81,7 +81,8 @@ impl Evidence<'_> {
             one.state.cmp(&other.state).then_with(|| owner(one).cmp(&owner(other)))
         });
         if holders.is_empty() {
-            let doubted = |report| HolderReport { state: LockState::NotRenewed, ..report };
+            let doubted =
+                |report| HolderReport { state: LockState::NotRenewed, is_stored: false, ..report };
             holders.extend(reported.unstored.iter().map(report).map(doubted));
         }
         // The store has our owner, and we hold nothing.

@@ -146,6 +146,7 @@ pub(super) fn report(
         usual_hold: None,
         is_leader: false,
         is_judged: true,
+        is_stored: true,
     };
     LockReport {
         state,

@@ -185,3 +185,21 @@ fn silent_run_is_one_row_that_says_so() {
     terminal.wait_for("SILENT");
     terminal.wait_for("1 PROBLEM, 0 held");
 }
+
+#[test]
+fn hold_whose_key_was_deleted_is_not_offered_for_an_unlock() {
+    let place = Place::alone();
+    let mut web = Service::start(&place.server.url(), "web-1");
+    web.hold("stock", LockOptions::new().lease(HOUR));
+    let (watch, unlock) = (Terminal::open(&place), Terminal::open(&place));
+    watch.enter("distlock watch");
+    watch.wait_for("stock");
+
+    place.server.run::<()>(&["DEL", "stock"]);
+
+    watch.wait_for("NOT RENEWED");
+    watch.press("jx");
+    unlock.enter("distlock unlock stock");
+    watch.wait_for("nothing to unlock");
+    unlock.wait_for("nothing to unlock");
+}
