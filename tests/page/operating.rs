@@ -209,7 +209,9 @@ async fn paused_page_dates_the_rows_of_a_search_and_a_reload_keeps_search_and_so
     browser.wait_for("!element('paused').textContent.includes(new Date().toLocaleTimeString())");
 
     browser.value("element('search').value = 'a b&c'; element('sort').value = 'key'; search()");
-    assert_ne!(text(&mut browser, "paused"), paused);
+    // The page's own refresh may overtake the request of the search.
+    browser.wait_for(&format!("element('paused').innerText !== {}", serde_json::json!(paused)));
+    assert!(text(&mut browser, "paused").starts_with("Paused since "));
 
     browser.reload();
     browser.wait_for("document.querySelectorAll('tr.lock').length === 1");
