@@ -1,56 +1,36 @@
 //! A point in time as operators read it.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::SystemTime;
+
+use humantime::format_rfc3339_millis;
 
 /// As in `2027-01-15 08:00:00 UTC`. Milliseconds are added if there are any, because they tell ticks apart.
 ///
-/// The crate for time zones comes only with the feature `cron`.
+/// # Panics
+///
+/// Before 1970 and after 9999. The times in a job's keys and notes are limited, so that they lie in between.
 #[must_use]
 pub fn date(time: SystemTime) -> String {
-    let time = time.duration_since(UNIX_EPOCH).unwrap_or_default();
-    let (days, second) = (time.as_secs() / DAY, time.as_secs() % DAY);
-    let (mut year, mut day) = (1970 + days / DAYS_IN_400_YEARS * 400, days % DAYS_IN_400_YEARS);
-    while day >= 365 + leap_days(year) {
-        day -= 365 + leap_days(year);
-        year += 1;
-    }
-    let (lengths, mut month) =
-        ([31, 28 + leap_days(year), 31, 30, 31, 30, 31, 31, 30, 31, 30, 31], 0);
-    while day >= lengths[month] {
-        day -= lengths[month];
-        month += 1;
-    }
-    let clock = format!("{:02}:{:02}:{:02}", second / 3600, second / 60 % 60, second % 60);
-    let fraction = match time.subsec_millis() {
-        0 => String::new(),
-        millis => format!(".{millis:03}"),
-    };
-    format!("{year}-{:02}-{:02} {clock}{fraction} UTC", month + 1, day + 1)
+    format_rfc3339_millis(time)
+        .to_string()
+        .replace('T', " ")
+        .replace(".000", "")
+        .replace('Z', " UTC")
 }
-
-fn leap_days(year: u64) -> u64 {
-    (year.is_multiple_of(400) || year.is_multiple_of(4) && !year.is_multiple_of(100)).into()
-}
-
-const DAY: u64 = 24 * 60 * 60;
-
-/// After that time the calendar repeats.
-const DAYS_IN_400_YEARS: u64 = 400 * 365 + 97;
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
+    use std::time::{Duration, UNIX_EPOCH};
 
     use super::*;
 
     #[test]
-    fn date_follows_the_calendar() {
+    fn date_has_milliseconds_only_if_there_are_any() {
         for (millis, text) in [
             (0, "1970-01-01 00:00:00 UTC"),
             (951_782_400_007, "2000-02-29 00:00:00.007 UTC"),
-            (1_735_689_599_000, "2024-12-31 23:59:59 UTC"),
-            (4_107_542_400_000, "2100-03-01 00:00:00 UTC"),
-            (32_503_680_000_000, "3000-01-01 00:00:00 UTC"),
+            // The latest tick that is parsed, plus the longest window.
+            (1 << 47, "6429-10-17 02:45:55.328 UTC"),
         ] {
             assert_eq!(date(UNIX_EPOCH + Duration::from_millis(millis)), text);
         }
