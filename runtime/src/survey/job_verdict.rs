@@ -26,6 +26,8 @@ pub(super) struct Tick<'a> {
     pub(super) next: Option<SystemTime>,
     /// The end of the window of `until_done`.
     pub(super) due: Option<SystemTime>,
+    /// The client that holds the key of an attempt.
+    pub(super) attempted_by: Option<ClientId>,
     /// Whether an attempt is known to have ended without success.
     pub(super) has_failed: bool,
 }
@@ -55,7 +57,7 @@ pub(super) fn judge(
     let undone: Vec<_> =
         open().filter(|(_, due)| was_due(*due)).map(|(it, _)| it.instant).collect();
     let run = lock.and_then(|lock| lock.holders.first());
-    let noted = run.and_then(|run| tick_of_run(run.holder.owner().as_str(), ticks));
+    let noted = run.and_then(|run| tick_of_run(run.holder.owner().as_str(), ticks, was_due));
     let (run_tick, repeats_until) = (noted.map(|it| it.0), noted.and_then(|it| it.1));
 
     let (state, explanation) = if !undone.is_empty() {
@@ -99,17 +101,25 @@ pub(super) fn judge(
 /// The tick for which `owner` holds the job's lock, and the end of that tick's window.
 ///
 /// Another caller of the same client can inherit an owner with its note. So the note does not count if its tick is
-/// done, or if that client has begun a later tick that is not done.
-fn tick_of_run(owner: &str, ticks: &[Tick<'_>]) -> Option<(SystemTime, Option<SystemTime>)> {
+/// done, if that client has begun a later tick that is not done, or if the noted attempt has ended with its window.
+fn tick_of_run(
+    owner: &str,
+    ticks: &[Tick<'_>],
+    was_due: impl Fn(SystemTime) -> bool,
+) -> Option<(SystemTime, Option<SystemTime>)> {
     let note = RunNote::of(owner)?;
     let instant = UNIX_EPOCH + note.tick;
+    let (client, end) = (client_of(owner), note.window.map(|window| instant + window));
+    // An attempt sets its key within the window, so a later search cannot miss that key.
+    let needs_attempt = note.is_attempt && end.is_some_and(was_due);
     let contradicts = |tick: &Tick<'_>| match tick.state {
         TickState::Done => tick.instant == instant,
-        TickState::Begun => tick.instant > instant && tick.client == client_of(owner),
+        TickState::Begun if tick.instant == instant => needs_attempt && tick.attempted_by != client,
+        TickState::Begun => tick.instant > instant && tick.client == client,
     };
     // Another instance may have a longer window, as during a deploy.
     let marked = ticks.iter().find(|it| it.instant == instant).and_then(|it| it.due);
-    let due = marked.max(note.window.map(|window| instant + window));
+    let due = marked.max(end);
     (!ticks.iter().any(contradicts)).then_some((instant, due))
 }
 
@@ -146,7 +156,16 @@ mod tests {
     fn begun(second: u64) -> Tick<'static> {
         let (next, due) = (Some(at(second + 100)), Some(at(second + 60)));
         let (instant, state) = (at(second), TickState::Begun);
-        Tick { instant, state, by: "web", client: None, next, due, has_failed: false }
+        Tick {
+            instant,
+            state,
+            by: "web",
+            client: None,
+            next,
+            due,
+            attempted_by: None,
+            has_failed: false,
+        }
     }
 
     fn done(second: u64) -> Tick<'static> {
@@ -211,11 +230,29 @@ mod tests {
             (vec![own(begun(100)), own(begun(200))], None),
             (vec![done(100)], None),
         ] {
-            let found = tick_of_run(&format!("web;run=100000,60000/{id}"), &ticks);
+            let found = tick_of_run(&format!("web;run=100000,60000/{id}"), &ticks, |_| true);
 
             assert_eq!(found, due.map(|due| (at(100), Some(at(due)))), "{ticks:?}");
         }
-        assert_eq!(tick_of_run(&format!("web/{id}"), &[own(begun(100))]), None);
+        assert_eq!(tick_of_run(&format!("web/{id}"), &[own(begun(100))], |_| true), None);
+    }
+
+    #[test]
+    fn note_of_an_attempt_counts_after_its_window_only_while_its_client_has_the_key() {
+        let (id, other) = (OwnerId::first(), OwnerId::first().client());
+        for (attempted_by, is_over, counts) in [
+            (Some(id.client()), true, true),
+            (None, false, true),
+            (None, true, false),
+            (Some(other), true, false),
+        ] {
+            let ticks = [Tick { attempted_by, ..begun(100) }];
+
+            let found =
+                tick_of_run(&format!("web;run=100000,60000,attempt/{id}"), &ticks, |_| is_over);
+
+            assert_eq!(found.is_some(), counts, "{attempted_by:?} {is_over}");
+        }
     }
 
     #[test]

@@ -137,6 +137,10 @@ fn tick_of<'m>(marks: &[Mark<'m>], is_unfinished: bool) -> Tick<'m> {
         client: client_of(latest.holder.shared_owner()),
         next,
         due,
+        attempted_by: marks
+            .iter()
+            .find(|(place, seen)| place.role == Some(TickKey::Attempt) && !seen.rests())
+            .and_then(|(_, seen)| client_of(seen.holder.shared_owner())),
         // The key of an attempt rests only for the pause after a failure.
         has_failed: is_unfinished
             || marks

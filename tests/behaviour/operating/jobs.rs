@@ -1,12 +1,14 @@
 //! A survey shows each job as one report, from any process, and also when no instance is up.
 
 use std::future::pending;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use distlock::LockClient;
 use distlock::jobs::{Job, Tick, TickOutcome};
 use distlock::survey::{JobReport, JobState, LockReport, LockState, TickState};
 use testkit::{Proxy, RedisServer, Store, eventually, on_every_store, patient, unique_key};
+use tokio::sync::Notify;
 use tokio::time::sleep;
 
 use crate::common::{LONG, LockText, literal, ms};
@@ -20,6 +22,8 @@ on_every_store! {
     job_whose_next_tick_nobody_begins_is_overdue_and_no_problem: admin min_hold,
     failed_tick_is_unfinished_only_with_until_done: admin min_hold,
     running_job_names_its_instance_and_whether_a_stopped_tick_is_repeated: admin min_hold,
+    repair_that_has_waited_behind_a_missed_tick_is_not_taken_for_that_tick: admin min_hold,
+    job_runs_under_the_longest_instance_name: admin min_hold,
     key_that_only_looks_like_a_tick_makes_no_job: admin min_hold,
 }
 
@@ -120,6 +124,50 @@ async fn running_job_names_its_instance_and_whether_a_stopped_tick_is_repeated(s
         assert_eq!((job.run_tick, job.repeats_until), (Some(tick), repeats_until));
         running.abort();
     }
+}
+
+async fn repair_that_has_waited_behind_a_missed_tick_is_not_taken_for_that_tick(store: Store) {
+    let (key, locks) = (unique_key("job"), store.client());
+    let blocker = store.client().on(&key).acquire().await.unwrap();
+    let now = UNIX_EPOCH + Duration::from_secs(UNIX_EPOCH.elapsed().unwrap().as_secs());
+    let (missed, repaired) = (now - HOUR, now - DAY);
+    // Its clock stands still until the repair has queued, so that a slow machine cannot end the window before.
+    let end = Arc::new(OnceLock::new());
+    let (ended, last_moment) = (Arc::clone(&end), now - Duration::from_secs(1));
+    let scheduled = locks.job(literal(&key)).at(missed).until_done(HOUR);
+    let scheduled = scheduled.__clock(move || *ended.get().unwrap_or(&last_moment));
+    let scheduled = tokio::spawn(async move { scheduled.run_once(async |_| ()).await });
+    let are_waiting =
+        async |count| locks.stats().locks.iter().map(|it| it.waiting).sum::<usize>() >= count;
+    eventually("the tick waits", LONG, async || are_waiting(1).await).await;
+    let (repair, has_begun) = (locks.job(literal(&key)).at(repaired), Arc::new(Notify::new()));
+    let begins = Arc::clone(&has_begun);
+    let work = move |_| {
+        begins.notify_one();
+        pending::<()>()
+    };
+    let repair = tokio::spawn(async move { repair.run_for(repaired, work).await });
+    eventually("the repair waits too", LONG, async || are_waiting(2).await).await;
+
+    end.set(now + HOUR).unwrap();
+    assert_eq!(scheduled.await.unwrap().unwrap(), TickOutcome::Undone);
+    blocker.release().await.unwrap();
+    has_begun.notified().await;
+
+    let is_not_running = async || {
+        let (job, ..) = seen(&store, &key, JobState::Undone).await;
+        job.run.is_some() && job.run_tick != Some(missed)
+    };
+    eventually("the missed tick is not shown as running", LONG, is_not_running).await;
+    repair.abort();
+}
+
+/// MySQL has the lowest limit.
+async fn job_runs_under_the_longest_instance_name(store: Store) {
+    let locks = store.builder().instance("x".repeat(980)).build().unwrap();
+    let job = locks.job(literal(&unique_key("job"))).at(SystemTime::now());
+
+    assert_eq!(job.run_once(async |_| ()).await.unwrap(), TickOutcome::Done);
 }
 
 async fn key_that_only_looks_like_a_tick_makes_no_job(store: Store) {

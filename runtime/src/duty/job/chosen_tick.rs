@@ -20,7 +20,7 @@ pub(super) async fn run(runner: &Runner, instant: SystemTime) -> Result<TickOutc
     };
     let from_now = StartWindow { tick: runner.now(), ..window };
     let taking = runner.retry(from_now, |left| async move {
-        let lock = runner.lock_unless_done(window, left).await?;
+        let lock = runner.lock_unless_done(window, runner.run_note(window), left).await?;
         Ok((lock, runner.time_left_of(TickKey::Claim, window).await?))
     });
     let taken = runner.locks.until_drain(taking).await.unwrap_or_else(|it| Err(it.into()));
