@@ -96,6 +96,39 @@ async fn client_whose_first_two_handshakes_were_cut_pauses_after_a_restart() {
     assert!(error.to_string().contains("just restarted"), "{error}");
 }
 
+/// No attempt to connect fails in the move, so only the server's identity shows it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn holder_stops_first_after_a_move_even_if_its_rival_once_had_two_handshakes_cut() {
+    let former = RedisServer::start();
+    let [far, near] = [(); 2].map(|()| Proxy::start(former.address()));
+    let holders = hold(&far.url(), &[unique_key("moved")]).await;
+    // Looking at a key takes only one connection, so that both cuts hit the same attempt.
+    let rival = patient(near.url()).build().unwrap();
+    for cuts in [&[][..], &["HELLO 3", "HELLO 2"], &[]] {
+        cuts.iter().for_each(|command| near.cut_at_next_request(command));
+        let before = near.connections();
+        near.cut();
+        eventually("the rival is served on a new connection", LONG, async || {
+            rival.holder(literal("before")).await.is_ok()
+                && near.connections() > before + cuts.len()
+        })
+        .await;
+    }
+    assert!(near.requests().iter().any(|request| request == "HELLO 2"));
+    let successor = block_in_place(RedisServer::start);
+
+    for path in [&far, &near] {
+        path.lead_to(successor.address());
+    }
+    near.cut();
+    let cut = async {
+        sleep(ms(500)).await;
+        far.cut();
+    };
+
+    assert_eq!(tokio::join!(overlaps(&rival, &holders), cut).0, 0);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn client_that_was_idle_while_its_address_moved_is_served_immediately() {
     let former = RedisServer::start();
