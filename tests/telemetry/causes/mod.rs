@@ -177,6 +177,8 @@ async fn sweep(servers: &Servers) {
 /// Checks one report. Returns its warning without what differs from run to run.
 fn judge_alone(cause: Cause, Report { warning, error }: &Report) -> String {
     let line = warning.split(" distlock.key=").next().unwrap();
+    // What becomes of the function depends on the holder, and not on the cause.
+    let line = line.split(" distlock.function=").next().unwrap();
     let (opening, detail) = line.split_once(" distlock.error=").unwrap_or((line, ""));
     assert!(!warning.contains(PASSWORD), "{cause:?}: {warning}");
     if let Some(error) = error {
